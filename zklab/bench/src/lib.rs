@@ -28,7 +28,7 @@ pub use self::run::{
 };
 pub use self::sessions::{
     PerProcessResult, measure_idle_sessions, measure_idle_sessions_part, measure_session_churn,
-    measure_session_churn_with, measure_watch_delivery, measure_watch_delivery_with,
+    measure_watch_delivery,
 };
 pub use self::usage::{MntrResponses, PendingMntr, ResourceUsage};
 pub use self::warm_up::{WarmUp, WarmUpDetector};

@@ -232,18 +232,11 @@ impl<'p> IdleSessions<'p> {
 /// Measures watch delivery. Every client watches one znode, which is changed again as soon as all
 /// clients have been notified. An operation is one watch event, timed from the write to its
 /// arrival.
+/// A detector, if given, decides how long the warm-up lasts.
 ///
 /// # Errors
 /// Fails if a client does not receive a watch event.
 pub fn measure_watch_delivery(
-    plan: &BenchPlan,
-    on_milestone: &mut dyn FnMut(Milestone),
-) -> Result<Measurement, LabError> {
-    measure_watch_delivery_with(plan, None, on_milestone)
-}
-
-/// Like [`measure_watch_delivery`], but a detector, if given, decides how long the warm-up lasts.
-pub fn measure_watch_delivery_with(
     plan: &BenchPlan,
     detector: Option<&mut WarmUpDetector>,
     on_milestone: &mut dyn FnMut(Milestone),
@@ -309,18 +302,11 @@ pub fn measure_watch_delivery_with(
 /// Measures short-lived sessions. Every client repeatedly opens a session, creates an ephemeral
 /// znode and closes the session. An operation is one such cycle, from the first packet to the last
 /// response.
+/// A detector, if given, decides how long the warm-up lasts.
 ///
 /// # Errors
 /// Fails if the servers reject sessions.
 pub fn measure_session_churn(
-    plan: &BenchPlan,
-    on_milestone: &mut dyn FnMut(Milestone),
-) -> Result<Measurement, LabError> {
-    measure_session_churn_with(plan, None, on_milestone)
-}
-
-/// Like [`measure_session_churn`], but a detector, if given, decides how long the warm-up lasts.
-pub fn measure_session_churn_with(
     plan: &BenchPlan,
     detector: Option<&mut WarmUpDetector>,
     on_milestone: &mut dyn FnMut(Milestone),

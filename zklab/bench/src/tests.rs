@@ -240,7 +240,7 @@ fn session_churn_counts_failed_creates() {
         if is_child { -102 } else { 0 }
     });
 
-    let outcome = measure_session_churn(&plan(server, Workload::Write), &mut |_| {}).unwrap();
+    let outcome = measure_session_churn(&plan(server, Workload::Write), None, &mut |_| {}).unwrap();
     assert_eq!(outcome.failed, outcome.ops);
 }
 

@@ -229,7 +229,7 @@ impl FaultSpan {
 
     /// Returns the name without the details after the colon, which can be long.
     #[must_use]
-    pub fn short_name(&self) -> String {
+    pub(crate) fn short_name(&self) -> String {
         let name = self.name();
         match name.split_once(": ") {
             Some((short, _)) => short.to_owned(),
@@ -239,7 +239,7 @@ impl FaultSpan {
 
     /// Returns true if `event` ends the fault. A kill ends when the node is started again.
     #[must_use]
-    pub fn is_ended_by(&self, event: &LabEvent) -> bool {
+    pub(crate) fn is_ended_by(&self, event: &LabEvent) -> bool {
         match &event.kind {
             LabEventKind::FaultOff(fault) => self.id == fault.id,
             LabEventKind::NodeSpawned { .. } => {
@@ -377,7 +377,7 @@ impl RunTimeline {
 
     /// Returns the time at which the first fault was injected.
     #[must_use]
-    pub fn first_fault_us(&self) -> Option<u64> {
+    pub(crate) fn first_fault_us(&self) -> Option<u64> {
         self.faults.iter().map(|fault| fault.from_us).min()
     }
 

@@ -166,7 +166,7 @@ impl WitnessEntry {
 
     /// Formats the times of the request and the response.
     #[must_use]
-    pub fn format_time_span(&self) -> String {
+    pub(crate) fn format_time_span(&self) -> String {
         match (self.from_us, self.to_us) {
             (Some(from), Some(to)) if from == to => format!("{} s", format_as_seconds(from)),
             (Some(from), Some(to)) => {

@@ -148,7 +148,7 @@ impl BenchArgs {
 
     /// Returns the number of servers per ensemble: `--nodes`, or the default of the benchmark.
     #[must_use]
-    pub fn ensemble_size(&self) -> u8 {
+    pub(crate) fn ensemble_size(&self) -> u8 {
         self.lab.nodes.unwrap_or(match self.mode {
             BenchMode::Election => 5,
             BenchMode::Tree => 1,
@@ -158,7 +158,7 @@ impl BenchArgs {
 
     /// Returns the number of measured servers: those of `--servers`, or else the ensemble size.
     #[must_use]
-    pub fn server_count(&self) -> usize {
+    pub(crate) fn server_count(&self) -> usize {
         match self.servers.len() {
             0 => usize::from(self.ensemble_size()),
             given => given,
@@ -256,7 +256,7 @@ pub enum BenchMode {
 impl BenchMode {
     /// Returns true if the benchmark starts and kills servers itself.
     #[must_use]
-    pub fn needs_labs(self) -> bool {
+    pub(crate) fn needs_labs(self) -> bool {
         matches!(
             self,
             Self::Start | Self::Election | Self::Tree | Self::CatchUp

@@ -1,7 +1,6 @@
 //! Parsers for command-line values: `n3=PATH`, zxids, ratios and directories. The duration parser
 //! is re-exported from `clock`.
 
-use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use zkd_proto::ids::Zxid;
@@ -52,7 +51,7 @@ pub(super) fn parse_age(text: &str) -> Result<Duration, String> {
 ///
 /// # Errors
 /// Fails if the text has another form, or if both numbers are 0.
-pub fn parse_read_write_ratio(text: &str) -> Result<(u32, u32), String> {
+pub(crate) fn parse_read_write_ratio(text: &str) -> Result<(u32, u32), String> {
     let wrong = || format!("{text:?} is not a ratio such as 9:1");
     let (reads, writes) = text.split_once(':').ok_or_else(wrong)?;
     let number = |text: &str| text.trim().parse::<u32>().map_err(|_| wrong());
@@ -61,12 +60,6 @@ pub fn parse_read_write_ratio(text: &str) -> Result<(u32, u32), String> {
         Some(1..) => Ok((reads, writes)),
         _ => Err(wrong()),
     }
-}
-
-/// Converts a data directory from the command line to an absolute path.
-#[must_use]
-pub fn absolute_data_dir(text: &str) -> PathBuf {
-    std::path::absolute(text).unwrap_or_else(|_| PathBuf::from(text))
 }
 
 #[cfg(test)]

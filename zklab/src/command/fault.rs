@@ -125,6 +125,6 @@ fn act_on_nodes(context: &Context, request: &Request) -> Result<Exit, LabError> 
     let Some(ActionResponse { report, injected }) = report else {
         return Ok(Exit::Interrupted);
     };
-    ensemble::print_actions_and_faults(out, &report, &injected, has_printed);
+    ensemble::print_actions(out, &report, &injected, has_printed);
     Ok(report.exit)
 }

@@ -55,7 +55,7 @@ fn record_write_error(result: io::Result<()>) {
 ///
 /// # Errors
 /// Fails with the error of the last failed write.
-pub fn check_written() -> Result<(), LabError> {
+pub(crate) fn check_written() -> Result<(), LabError> {
     match WRITE_ERRNO.load(Ordering::Relaxed) {
         0 => Ok(()),
         number => Err(LabError::environment(format!(
@@ -144,7 +144,7 @@ impl Printer {
     }
 
     /// Prints a progress detail to stderr, in verbose mode only.
-    pub fn print_verbose(&self, text: &str) {
+    pub(crate) fn print_verbose(&self, text: &str) {
         if self.verbose && !self.quiet {
             let _ = writeln!(io::stderr().lock(), "{text}");
         }
@@ -152,7 +152,7 @@ impl Printer {
 
     /// Prints a line to stderr, except in JSON or quiet mode. For use when stdout carries other
     /// data.
-    pub fn stderr_line(&self, text: &str) {
+    pub(crate) fn stderr_line(&self, text: &str) {
         if !self.json && !self.quiet {
             let _ = writeln!(io::stderr().lock(), "{text}");
         }
@@ -167,7 +167,7 @@ impl Printer {
 
     /// Returns the color setting for stderr.
     #[must_use]
-    pub fn stderr_colorizer(&self) -> Colorizer {
+    pub(crate) fn stderr_colorizer(&self) -> Colorizer {
         Colorizer {
             on: io::stderr().is_terminal() && self.paint.on,
         }
@@ -205,13 +205,13 @@ pub fn format_ms(ms: f64) -> String {
 
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
-pub fn format_bytes(count: u64) -> String {
+pub(crate) fn format_bytes(count: u64) -> String {
     zklab_ensemble::account::format_size(count)
 }
 
 /// Formats an uptime in milliseconds as `41s`, `2m04s` or `3h20m`.
 #[must_use]
-pub fn format_uptime(ms: u64) -> String {
+pub(crate) fn format_uptime(ms: u64) -> String {
     let seconds = ms / 1000;
     match seconds {
         0..60 => format!("{seconds}s"),

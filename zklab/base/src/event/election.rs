@@ -11,7 +11,6 @@ use crate::id::NodeId;
 
 /// Why a server won an election, and how the others caught up with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ElectionRecord {
     /// The winner.
     pub leader: NodeId,

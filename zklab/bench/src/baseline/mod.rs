@@ -47,7 +47,7 @@ enum WaitMode {
 }
 
 /// All relay modes. For reads, only the first two behave differently.
-pub const RELAY_MODES: [RelayMode; 7] = [
+pub(crate) const RELAY_MODES: [RelayMode; 7] = [
     RelayMode::new("fdatasync", DurabilityMode::Sync, WaitMode::Asleep),
     RelayMode::new(
         "fdatasync, spinning",

@@ -100,7 +100,7 @@ impl AccountBuilder {
     }
 
     /// Returns the records of the elections so far.
-    pub fn election_records(&self) -> &[ElectionRecord] {
+    pub(crate) fn election_records(&self) -> &[ElectionRecord] {
         self.recorder.records()
     }
 

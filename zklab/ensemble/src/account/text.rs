@@ -300,7 +300,7 @@ impl IncidentStep {
 
     /// Describes what followed the step until `end_us`, in time order. Unless `is_complete` is set,
     /// many findings of one kind are reduced to the worst.
-    pub fn timed_findings(&self, end_us: u64, is_complete: bool) -> Vec<Finding> {
+    pub(crate) fn timed_findings(&self, end_us: u64, is_complete: bool) -> Vec<Finding> {
         let mut outages = Vec::from_iter(self.outages.iter().map(|outage| {
             let weight = (outage.to_us.is_none(), outage.regain_us(end_us));
             (

@@ -28,7 +28,7 @@ use self::vdso::Vdso;
 /// The value 1.0 in the fixed-point format of [`Skew::rate`].
 const FIXED_POINT_RATE_ONE: i64 = 1 << 32;
 /// Maximum clock rate, as a multiple of real time.
-pub const RATE_MAX: f64 = 1000.0;
+pub(crate) const RATE_MAX: f64 = 1000.0;
 /// Latest time that a clock can be set to (the year 2200), in nanoseconds since 1970.
 const SETTABLE_TIME_MAX_NS: i64 = 7_258_118_400_000_000_000;
 
@@ -50,7 +50,7 @@ impl Skew {
     /// # Errors
     /// Fails if the clock would be set before 1970 or after 2200, or if `rate` is negative or above
     /// [`RATE_MAX`].
-    pub fn from_now(jump_us: i64, rate: f64) -> Result<Self, LabError> {
+    pub(crate) fn from_now(jump_us: i64, rate: f64) -> Result<Self, LabError> {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
@@ -86,7 +86,7 @@ impl Skew {
     /// Converts a real time to the skewed time, both in nanoseconds since 1970. The machine code in
     /// `stub` uses the same formula.
     #[must_use]
-    pub fn to_skewed_ns(&self, real_ns: i64) -> i64 {
+    pub(crate) fn to_skewed_ns(self, real_ns: i64) -> i64 {
         let elapsed = i128::from(real_ns - self.real_start_ns) * i128::from(self.rate);
         self.skewed_start_ns + (elapsed >> 32) as i64
     }
@@ -116,7 +116,7 @@ impl fmt::Display for Skew {
 ///
 /// # Errors
 /// Fails if the text is not a duration.
-pub fn parse_jump(text: &str) -> Result<i64, String> {
+pub(crate) fn parse_jump(text: &str) -> Result<i64, String> {
     let invalid = || format!("{text:?} is not a jump such as +1h or -30s");
     let (sign, length) = match text.split_at_checked(1) {
         Some(("+", length)) => (1, length),
@@ -156,7 +156,7 @@ pub fn check_host_support() -> Result<(), LabError> {
 /// # Errors
 /// Fails if the host does not support clock faults, the process has exited, or permission is
 /// denied.
-pub fn set_process_skew(pid: u32, skew: Option<Skew>) -> Result<(), LabError> {
+pub(crate) fn set_process_skew(pid: u32, skew: Option<Skew>) -> Result<(), LabError> {
     let image = Vdso::read_own()?;
     patch::patch(pid, &image, skew)
 }

@@ -167,7 +167,7 @@ impl App {
 
     /// Returns a copy of the application's process state.
     #[must_use]
-    pub fn state_snapshot(&self) -> AppState {
+    pub(crate) fn state_snapshot(&self) -> AppState {
         *self.state()
     }
 
@@ -195,7 +195,7 @@ impl Ensemble {
     /// Returns the network slot of the application with this name, or of the host's clients for
     /// `clients`.
     #[must_use]
-    pub fn client_slot(&self, name: &str) -> Option<usize> {
+    pub(crate) fn client_slot(&self, name: &str) -> Option<usize> {
         let has_slot =
             |target: &Target| *target != Target::HostClients || self.net.links().is_some();
         self.non_node_target(name)
@@ -205,7 +205,7 @@ impl Ensemble {
 
     /// Returns the name of the node, application or client group in this network slot.
     #[must_use]
-    pub fn slot_name(&self, slot: usize) -> String {
+    pub(crate) fn slot_name(&self, slot: usize) -> String {
         self.target_name(Target::from_slot(slot))
     }
 
@@ -257,7 +257,7 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if the name is unknown or the shell cannot be started.
-    pub fn start_app(self: &Arc<Self>, name: &str) -> Result<(), LabError> {
+    pub(crate) fn start_app(self: &Arc<Self>, name: &str) -> Result<(), LabError> {
         let Some(index) = self.apps.iter().position(|app| app.request.name == name) else {
             return Err(LabError::usage(format!("unknown application {name:?}")));
         };
@@ -359,7 +359,7 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if the application is not running.
-    pub fn signal_app(&self, app: &App, signal: Signal) -> Result<(), LabError> {
+    pub(crate) fn signal_app(&self, app: &App, signal: Signal) -> Result<(), LabError> {
         let mut state = app.state();
         let name = &app.request.name;
         let process = state.process.ok_or_else(|| {
@@ -370,18 +370,9 @@ impl Ensemble {
         process.signal(signal)
     }
 
-    /// Waits until an application has exited.
-    ///
-    /// # Errors
-    /// Fails if it is still running after the timeout.
-    pub async fn wait_for_app_exit(&self, app: &App, timeout: Duration) -> Result<(), LabError> {
-        let target = Target::from_slot(app.place);
-        self.wait_for_target_exit(target, timeout).await
-    }
-
     /// Returns the current status of every application. Their ports are then reachable.
     #[must_use]
-    pub fn app_statuses(&self) -> Vec<AppStatus> {
+    pub(crate) fn app_statuses(&self) -> Vec<AppStatus> {
         self.forward_app_ports();
         self.apps.iter().map(|app| self.app_status(app)).collect()
     }

@@ -44,7 +44,7 @@ pub struct Fault {
 impl Fault {
     /// Sets the affected nodes.
     #[must_use]
-    pub fn on_nodes(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
+    pub(crate) fn on_nodes(mut self, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         self.nodes = nodes.into_iter().collect();
         self
     }
@@ -71,7 +71,7 @@ impl Fault {
 
     /// Formats the fault for a table column: `isolated (fault f1)`, `killed 41 s ago (fault k3)`.
     #[must_use]
-    pub fn table_label(&self) -> String {
+    pub(crate) fn table_label(&self) -> String {
         let brief = &self.brief;
         if self.what.ends_processes() {
             let seconds = now_us().saturating_sub(self.at_us) / 1_000_000;
@@ -186,7 +186,7 @@ impl Ensemble {
     }
 
     /// Registers the fault as active on all its nodes and links since `at_us` (system clock).
-    pub fn register_active_fault(&self, at_us: u64, mut fault: Fault) {
+    pub(crate) fn register_active_fault(&self, at_us: u64, mut fault: Fault) {
         fault.at_us = at_us;
         self.emit_injection(at_us, &fault);
         self.registry().active.push(fault);
@@ -273,13 +273,13 @@ impl Ensemble {
     }
 
     /// Records an instantaneous fault, as a start event and an end event with the same time.
-    pub fn record_instant_fault(&self, at_us: u64, fault: &Fault) {
+    pub(crate) fn record_instant_fault(&self, at_us: u64, fault: &Fault) {
         self.emit_injection(at_us, fault);
         self.emit_fault_event(at_us, fault, false);
     }
 
     /// Registers the fault as healed at `at_us` and returns it, or `None` if it was not active.
-    pub fn mark_fault_healed(&self, at_us: u64, id: &str) -> Option<Fault> {
+    pub(crate) fn mark_fault_healed(&self, at_us: u64, id: &str) -> Option<Fault> {
         self.mark_fault_healed_with_note(at_us, id, "")
     }
 
@@ -308,7 +308,7 @@ impl Ensemble {
     }
 
     /// Replaces the links of an active fault, and emits its `FaultOn` event again.
-    pub fn set_fault_links(&self, at_us: u64, id: &str, links: Vec<String>) {
+    pub(crate) fn set_fault_links(&self, at_us: u64, id: &str, links: Vec<String>) {
         let fault = {
             let mut registry = self.registry();
             let Some(fault) = registry.active.iter_mut().find(|fault| fault.id == id) else {
@@ -329,7 +329,7 @@ impl Ensemble {
     }
 
     /// Changes the description of an active fault, and emits its `FaultOn` event again.
-    pub fn set_fault_description(&self, at_us: u64, id: &str, description: &str) {
+    pub(crate) fn set_fault_description(&self, at_us: u64, id: &str, description: &str) {
         let fault = {
             let mut registry = self.registry();
             let Some(fault) = registry.active.iter_mut().find(|fault| fault.id == id) else {
@@ -349,7 +349,7 @@ impl Ensemble {
 
     /// Returns the active faults of the selected kinds that affect only this node.
     #[must_use]
-    pub fn active_faults_on(
+    pub(crate) fn active_faults_on(
         &self,
         node: NodeId,
         is_selected: impl Fn(FaultKind) -> bool,

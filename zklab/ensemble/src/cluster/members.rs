@@ -56,7 +56,7 @@ impl Ensemble {
     /// Returns true if the lab changes membership with `reconfig`, which a custom server build may
     /// not support.
     #[must_use]
-    pub fn uses_reconfig(&self) -> bool {
+    pub(crate) fn uses_reconfig(&self) -> bool {
         !self.any_node_has(|settings| !self.allows_reconfig(settings))
     }
 
@@ -77,7 +77,7 @@ impl Ensemble {
 
     /// Returns the network slots of the current nodes, sorted.
     #[must_use]
-    pub fn slots(&self) -> Vec<usize> {
+    pub(crate) fn slots(&self) -> Vec<usize> {
         self.nodes().iter().map(|node| node.id.index()).collect()
     }
 
@@ -127,7 +127,7 @@ impl Ensemble {
     }
 
     /// Adds a node to the lab without starting it.
-    pub fn add_node(&self, node: NodeSpec) {
+    pub(crate) fn add_node(&self, node: NodeSpec) {
         self.members.with(|state| {
             let nodes = Arc::make_mut(&mut state.current);
             nodes.push(node);

@@ -256,7 +256,7 @@ impl Ensemble {
 
     /// Returns the reported states of all nodes, ordered by id.
     #[must_use]
-    pub fn reported_states(&self) -> Vec<(NodeId, ReportedState)> {
+    pub(crate) fn reported_states(&self) -> Vec<(NodeId, ReportedState)> {
         let observed = self.observed();
         let view = |id| {
             observed
@@ -270,14 +270,14 @@ impl Ensemble {
 
     /// Returns the last state that the node reported.
     #[must_use]
-    pub fn reported_state(&self, id: NodeId) -> ReportedState {
+    pub(crate) fn reported_state(&self, id: NodeId) -> ReportedState {
         self.with_reported_state(id, |view| view.clone())
     }
 
     /// Returns the serving leader or standalone server. A partitioned or paused leader keeps its
     /// role for a while, so the one with the highest epoch is chosen.
     #[must_use]
-    pub fn serving_leader(&self) -> Option<(NodeId, ReportedState)> {
+    pub(crate) fn serving_leader(&self) -> Option<(NodeId, ReportedState)> {
         self.reported_states()
             .into_iter()
             .filter(|(_, view)| view.serving && view.state.is_some_and(Role::leads))
@@ -304,7 +304,7 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if a file or directory cannot be written.
-    pub fn write_configuration(&self) -> Result<(), LabError> {
+    pub(crate) fn write_configuration(&self) -> Result<(), LabError> {
         self.nodes().iter().try_for_each(config::prepare)?;
         self.write_zoo_cfgs()
     }
@@ -495,7 +495,7 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if the process cannot be patched. Nothing has changed in that case.
-    pub fn set_wall_clock(&self, id: NodeId, skew: Option<Skew>) -> Result<(), LabError> {
+    pub(crate) fn set_wall_clock(&self, id: NodeId, skew: Option<Skew>) -> Result<(), LabError> {
         let mut clocks = self.clock_skews();
         if let Some(process) = self.reported_state(id).process {
             match clock_skew::set_process_skew(process.pid(), skew) {
@@ -554,7 +554,7 @@ impl Ensemble {
     }
 
     /// Sets the server program that the node runs from its next start on.
-    pub fn set_server_program(&self, id: NodeId, server: ServerKind) {
+    pub(crate) fn set_server_program(&self, id: NodeId, server: ServerKind) {
         self.observed().server_overrides.insert(id, server);
     }
 
@@ -589,7 +589,7 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if a process survives SIGKILL.
-    pub async fn stop_all(&self, graceful: bool) -> Result<(), LabError> {
+    pub(crate) async fn stop_all(&self, graceful: bool) -> Result<(), LabError> {
         if graceful {
             self.signal_all(Signal::SIGTERM);
             // A paused process does not handle SIGTERM until it is resumed.

@@ -72,7 +72,7 @@ impl Ensemble {
     ///
     /// # Errors
     /// Fails if a file cannot be written.
-    pub fn write_zoo_cfgs(&self) -> Result<(), LabError> {
+    pub(crate) fn write_zoo_cfgs(&self) -> Result<(), LabError> {
         let nodes = self.nodes();
         let is_known = |node: &&NodeSpec| self.node_settings().contains_key(&node.id);
         let model = nodes.iter().find(is_known);

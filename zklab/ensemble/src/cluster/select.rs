@@ -14,7 +14,7 @@ use super::status::{NodeStatus, Status};
 pub(crate) const SEPARATORS: [char; 3] = [':', '>', ','];
 
 /// Selector for all clients that connect from the host, outside the lab.
-pub const HOST_CLIENTS_SELECTOR: &str = "clients";
+pub(crate) const HOST_CLIENTS_SELECTOR: &str = "clients";
 
 /// Selector for all applications in a link, unless one of them has this name.
 pub(crate) const ALL_APPS_SELECTOR: &str = "apps";
@@ -224,7 +224,7 @@ fn resolve_selector(status: &Status, selector: &str) -> Result<Vec<NodeId>, LabE
 ///
 /// # Errors
 /// Fails if there is no such node. The error suggests the closest name.
-pub fn node_by_name(lab: &Ensemble, name: &str) -> Result<NodeId, LabError> {
+pub(crate) fn node_by_name(lab: &Ensemble, name: &str) -> Result<NodeId, LabError> {
     find_node(&lab.spec.name, &lab.ids(), name)
 }
 

@@ -205,7 +205,7 @@ pub struct FaultStatus {
 /// Returns the server program and its version, such as `zkd 0.1.0`. For a mixed ensemble, lists
 /// each program once.
 #[must_use]
-pub fn server_name(lab: &Ensemble, nodes: &[NodeStatus]) -> String {
+pub(crate) fn server_name(lab: &Ensemble, nodes: &[NodeStatus]) -> String {
     let mut names: Vec<String> = Vec::new();
     for node in nodes {
         let server = lab.node(node.id).server;

@@ -23,7 +23,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1000);
 const HEALTHY_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Probes all nodes concurrently and returns the ensemble's status.
-pub async fn probe_all_nodes(lab: &Ensemble) -> Status {
+pub(crate) async fn probe_all_nodes(lab: &Ensemble) -> Status {
     let mut probes = JoinSet::new();
     let faults = lab.active_faults();
     for (index, (id, view)) in lab.reported_states().into_iter().enumerate() {

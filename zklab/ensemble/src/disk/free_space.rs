@@ -34,7 +34,7 @@ pub(crate) fn writable_bytes(dir: &Path) -> u64 {
 ///
 /// # Errors
 /// Fails if there is too little free space.
-pub fn check_space_to_start(path: &Path, servers: u8) -> Result<(), LabError> {
+pub(crate) fn check_space_to_start(path: &Path, servers: u8) -> Result<(), LabError> {
     match free_bytes(path) {
         Some(free) if free < STARTUP_BYTES_PER_SERVER * u64::from(servers) => {
             Err(no_space_error(path, free))

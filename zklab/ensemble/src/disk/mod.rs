@@ -218,7 +218,7 @@ impl NodeDisk {
 
     /// Returns true if a fault has made an fsync, read or write of the last process fail.
     #[must_use]
-    pub fn has_injected_io_failure(&self) -> bool {
+    pub(crate) fn has_injected_io_failure(&self) -> bool {
         self.inner().has_injected_io_failure
     }
 
@@ -226,7 +226,7 @@ impl NodeDisk {
     ///
     /// # Errors
     /// Fails if the files cannot be read.
-    pub fn mark_all_durable(&self) -> io::Result<()> {
+    pub(crate) fn mark_all_durable(&self) -> io::Result<()> {
         self.join_interceptor_thread();
         self.inner().durable.mark_all_durable()
     }
@@ -240,7 +240,7 @@ impl NodeDisk {
     ///
     /// # Errors
     /// Fails if the files cannot be modified or the durable state is unknown.
-    pub fn cut_power(&self, torn: bool, seed: u64) -> Result<PowerLossReport, LabError> {
+    pub(crate) fn cut_power(&self, torn: bool, seed: u64) -> Result<PowerLossReport, LabError> {
         self.join_interceptor_thread();
         let mut inner = self.inner();
         if let Some(reason) = &inner.tracking_error {

@@ -83,12 +83,12 @@ pub async fn select_nodes(
 }
 
 /// Returns true if the node was the leader when the status was taken.
-pub fn was_leader(status: &Status, id: NodeId) -> bool {
+pub(crate) fn was_leader(status: &Status, id: NodeId) -> bool {
     status.leader == Some(id)
 }
 
 /// Returns the number of voters that are running.
-pub fn running_voters(lab: &Ensemble) -> usize {
+pub(crate) fn running_voters(lab: &Ensemble) -> usize {
     let views = lab.reported_states().into_iter();
     views
         .filter(|(id, view)| view.process.is_some() && lab.node(*id).is_voter())
@@ -96,7 +96,11 @@ pub fn running_voters(lab: &Ensemble) -> usize {
 }
 
 /// Builds the report of a command from its per-node results and the current quorum state.
-pub fn build_action_report(lab: &Ensemble, cmd: &str, nodes: Vec<NodeAction>) -> ActionReport {
+pub(crate) fn build_action_report(
+    lab: &Ensemble,
+    cmd: &str,
+    nodes: Vec<NodeAction>,
+) -> ActionReport {
     let have = running_voters(lab);
     ActionReport {
         v: 1,
@@ -115,7 +119,7 @@ pub fn build_action_report(lab: &Ensemble, cmd: &str, nodes: Vec<NodeAction>) ->
 }
 
 /// Builds the result for one node, with its current process id.
-pub fn node_action(
+pub(crate) fn node_action(
     lab: &Ensemble,
     id: NodeId,
     text: String,

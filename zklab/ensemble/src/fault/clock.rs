@@ -153,7 +153,7 @@ impl FaultDefinition for ClockRequest {
 /// # Errors
 /// Fails if this host does not support clock faults, a node is unknown, or a process cannot be
 /// patched. No clock is changed in these cases.
-pub async fn skew_or_restore_clocks(
+pub(crate) async fn skew_or_restore_clocks(
     lab: &Arc<Ensemble>,
     request: &ClockRequest,
 ) -> Result<ActionReport, LabError> {

@@ -321,7 +321,7 @@ fn disk_of(lab: &Ensemble, id: NodeId) -> Result<Arc<NodeDisk>, LabError> {
 ///
 /// # Errors
 /// Fails if the lab does not intercept the necessary calls, or a node is unknown.
-pub async fn inject_disk_fault(
+pub(crate) async fn inject_disk_fault(
     lab: &Arc<Ensemble>,
     request: &DiskRequest,
 ) -> Result<ActionReport, LabError> {

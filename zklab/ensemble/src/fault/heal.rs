@@ -246,7 +246,7 @@ fn no_such_fault(lab: &Ensemble, id: &str) -> LabError {
 ///
 /// # Errors
 /// Fails if a node or application cannot be restarted. The other faults are healed regardless.
-pub async fn heal_scope(
+pub(crate) async fn heal_scope(
     lab: &Arc<FaultContext>,
     scope: &HealScope,
     wait: bool,

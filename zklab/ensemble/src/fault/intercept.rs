@@ -84,7 +84,7 @@ impl InterceptRules {
 
     /// Returns whether a message was delivered, held or dropped, and the id of the matching rule.
     #[must_use]
-    pub fn delivery_status_and_rule(
+    pub(crate) fn delivery_status_and_rule(
         &self,
         observed: &Observation,
     ) -> (DeliveryStatus, Option<u32>) {
@@ -128,7 +128,7 @@ impl InterceptRules {
 }
 
 /// Records that a rule intercepted a message, and updates the fault's description.
-pub fn record_interception(
+pub(crate) fn record_interception(
     lab: &Ensemble,
     rules: &InterceptRules,
     rule: u32,

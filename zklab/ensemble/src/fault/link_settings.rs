@@ -375,7 +375,7 @@ pub struct LinkReport {
 /// # Errors
 /// Fails if a selector matches no link, the settings are invalid, or the network has no emulated
 /// links.
-pub async fn inject_link_fault(
+pub(crate) async fn inject_link_fault(
     lab: &Arc<FaultContext>,
     request: &LinkSetRequest,
 ) -> Result<FaultReport, LabError> {
@@ -489,7 +489,7 @@ pub async fn reset(lab: &FaultContext, selectors: &[String]) -> Result<FaultRepo
 ///
 /// # Errors
 /// Fails if a selector matches no link, or the network has no emulated links.
-pub async fn link_status_report(
+pub(crate) async fn link_status_report(
     lab: &FaultContext,
     selectors: &[String],
 ) -> Result<LinksReport, LabError> {

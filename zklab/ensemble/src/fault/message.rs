@@ -245,7 +245,7 @@ fn resolve_slots(
 /// # Errors
 /// Fails if the message type or a node is unknown, the only sender is the only receiver, or `nth`
 /// or `count` is 0.
-pub async fn resolve_filter(
+pub(crate) async fn resolve_filter(
     lab: &Ensemble,
     request: &MessageSelection,
 ) -> Result<MessageFilter, LabError> {
@@ -278,7 +278,7 @@ pub async fn resolve_filter(
 ///
 /// # Errors
 /// Fails if the lab has no emulated links, uses quorum TLS or was started with `--no-wire`.
-pub fn require_decoding_emulator(lab: &Ensemble) -> Result<&Emulator, LabError> {
+pub(crate) fn require_decoding_emulator(lab: &Ensemble) -> Result<&Emulator, LabError> {
     let emulator = emulator(lab)?;
     if lab.has_quorum_tls() {
         let cause = "sslQuorum encrypts the messages between servers, so the lab cannot select any";
@@ -299,7 +299,7 @@ pub fn require_decoding_emulator(lab: &Ensemble) -> Result<&Emulator, LabError> 
 ///
 /// # Errors
 /// Fails if the message type or a node is unknown, or the lab does not decode messages.
-pub async fn install_drop_or_hold_rule(
+pub(crate) async fn install_drop_or_hold_rule(
     lab: &Arc<FaultContext>,
     request: &DropOrHoldRequest,
     armed: impl Fn(&str) + Send,

@@ -521,7 +521,7 @@ pub async fn kill(
 ///
 /// # Errors
 /// Fails for a host failure without SIGKILL or without emulated links.
-pub fn check_failure_mode(
+pub(crate) fn check_failure_mode(
     lab: &Ensemble,
     signal: Signal,
     mode: FailureMode,

@@ -209,7 +209,7 @@ impl ContinuousWriters {
 
     /// Waits until every client has had a write acknowledged. Returns false after the deadline, or
     /// as soon as a client is locked out.
-    pub async fn wait_for_first_acks(&self, deadline: Instant) -> bool {
+    pub(crate) async fn wait_for_first_acks(&self, deadline: Instant) -> bool {
         let has_written =
             |clients: &Self| clients.writer_states().all(|record| record.stats.acked > 0);
         let is_decided = |clients: &Self| has_written(clients) || clients.lockout().is_some();
@@ -224,13 +224,13 @@ impl ContinuousWriters {
     }
 
     /// Waits until one more write is acknowledged, or until `deadline`.
-    pub async fn wait_for_next_ack(&self, deadline: Instant) {
+    pub(crate) async fn wait_for_next_ack(&self, deadline: Instant) {
         let _ = tokio::time::timeout_at(deadline, self.ack_count.subscribe().changed()).await;
     }
 
     /// Moves every client back to its home node, so that each node has one. [`Self::impact`] counts
     /// from then on.
-    pub async fn move_clients_to_home_nodes(&self, deadline: Instant) {
+    pub(crate) async fn move_clients_to_home_nodes(&self, deadline: Instant) {
         for mut record in self.writer_states() {
             record.must_reconnect_to_home_node = true;
         }
@@ -264,7 +264,11 @@ impl ContinuousWriters {
     }
 
     /// Waits for and returns the first acknowledged write of an epoch greater than `epoch`.
-    pub async fn first_ack_after_epoch(&self, epoch: i64, deadline: Instant) -> Option<AckedWrite> {
+    pub(crate) async fn first_ack_after_epoch(
+        &self,
+        epoch: i64,
+        deadline: Instant,
+    ) -> Option<AckedWrite> {
         let find = |clients: &Self| {
             clients
                 .writer_states()
@@ -278,7 +282,11 @@ impl ContinuousWriters {
     }
 
     /// Waits until every client has had a write acknowledged in an epoch above `epoch`.
-    pub async fn wait_for_all_acks_after_epoch(&self, epoch: i64, deadline: Instant) -> bool {
+    pub(crate) async fn wait_for_all_acks_after_epoch(
+        &self,
+        epoch: i64,
+        deadline: Instant,
+    ) -> bool {
         self.wait_until(deadline, |clients| {
             clients.writer_states().all(|record| {
                 let newest = record.first_ack_per_epoch.last();
@@ -307,16 +315,7 @@ impl ContinuousWriters {
         self.clients.iter().map(|(_, record)| lock(record))
     }
 
-    /// Returns the longest write pause in microseconds, including one that has not ended.
-    ///
-    /// # Panics
-    /// Panics if the lock is poisoned.
-    #[must_use]
-    pub fn longest_write_gap_us(&self) -> u64 {
-        length_us(&self.longest_pause())
-    }
-
-    /// Like [`Self::longest_write_gap_us`], but also adds that pause to the lab's account.
+    /// Returns the longest write pause in microseconds, and adds it to the lab's account.
     pub(crate) fn record_longest_pause(&self) -> Option<u64> {
         if self.stats().acked == 0 || self.lockout().is_some() {
             return None;

@@ -11,7 +11,7 @@ use super::tls::NodeEntries;
 use super::{NodeSpec, Settings, VotingRole, private_files};
 
 /// `user:password` of the super user as which the lab's own clients log in.
-pub const SUPER_USER: &str = "zklab:zklab";
+pub(crate) const SUPER_USER: &str = "zklab:zklab";
 const SUPER_DIGEST: &str = "zklab:LMVmJpi+FWHl0LMOGcmm9a4KX1g=";
 
 /// The `initLimit` of a lab, unless the user sets one.
@@ -47,7 +47,7 @@ pub struct CommonConfig<'a> {
 
 /// Renders the `zoo.cfg` of `node`.
 #[must_use]
-pub fn zoo_cfg(node: &NodeSpec, common: CommonConfig<'_>) -> String {
+pub(crate) fn zoo_cfg(node: &NodeSpec, common: CommonConfig<'_>) -> String {
     render(&entries(node, common))
 }
 
@@ -111,7 +111,7 @@ fn base_entries(node: &NodeSpec, common: CommonConfig<'_>) -> Vec<(String, Strin
 
 /// Returns the value of a node's `server.N` line.
 #[must_use]
-pub fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
+pub(crate) fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
     let (address, client_port) = (net.address(node.id), net.client_port());
     let role = match node.membership {
         VotingRole::Voter => "participant",
@@ -156,7 +156,7 @@ pub fn prepare(node: &NodeSpec) -> Result<(), LabError> {
 ///
 /// # Errors
 /// Fails if the copy cannot be written.
-pub fn startup_file(node: &NodeSpec) -> Result<PathBuf, LabError> {
+pub(crate) fn startup_file(node: &NodeSpec) -> Result<PathBuf, LabError> {
     let config = node.config_file();
     let live = node.dir.join(WRITABLE_CONFIG_FILE);
     // If the file is unreadable, let the server report the error.

@@ -87,7 +87,7 @@ pub fn kill_marked_processes(supervisor: u32, data_dir: &Path) {
 
 /// Returns true if a member of the process group has a thread that has not exited.
 #[must_use]
-pub fn is_group_alive(group: Pid) -> bool {
+pub(crate) fn is_group_alive(group: Pid) -> bool {
     if nix::sys::signal::killpg(group, None).is_err() {
         return false;
     }

@@ -44,7 +44,7 @@ pub struct NodeSpec {
 impl NodeSpec {
     /// Returns the path of the node's `zoo.cfg`.
     #[must_use]
-    pub fn config_file(&self) -> PathBuf {
+    pub(crate) fn config_file(&self) -> PathBuf {
         self.dir.join("zoo.cfg")
     }
 

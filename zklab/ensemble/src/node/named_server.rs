@@ -20,7 +20,7 @@ impl NamedServer {
     ///
     /// # Errors
     /// Fails if the program is not found.
-    pub fn or_program(word: &str) -> Result<(Option<Self>, Option<ServerKind>), LabError> {
+    pub(crate) fn or_program(word: &str) -> Result<(Option<Self>, Option<ServerKind>), LabError> {
         let mut names = [Self::Original, Self::Upgrade].into_iter();
         match names.find(|name| name.word() == word) {
             Some(name) => Ok((Some(name), None)),

@@ -72,7 +72,7 @@ impl ProcessHandle {
     /// Returns true if the process group still has a running member. Used after the process itself
     /// has exited.
     #[must_use]
-    pub fn is_group_alive(self) -> bool {
+    pub(crate) fn is_group_alive(self) -> bool {
         descendants::is_group_alive(self.pid)
     }
 
@@ -84,7 +84,7 @@ impl ProcessHandle {
 
     /// Returns the resident memory in bytes, or 0 if the process has exited.
     #[must_use]
-    pub fn resident_bytes(self) -> u64 {
+    pub(crate) fn resident_bytes(self) -> u64 {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
         status
@@ -225,7 +225,7 @@ pub struct ShellCommand<'a> {
 ///
 /// # Errors
 /// Fails if the shell cannot be started or the log file cannot be opened.
-pub fn spawn_app(
+pub(crate) fn spawn_app(
     shell: &ShellCommand<'_>,
     environment: &[(&str, String)],
     slot: usize,

@@ -55,7 +55,7 @@ impl SettingChanges {
     ///
     /// # Errors
     /// Fails like [`Settings::make_paths_absolute`].
-    pub fn with_absolute_paths(self) -> Result<Self, LabError> {
+    pub(crate) fn with_absolute_paths(self) -> Result<Self, LabError> {
         let mut settings = Settings {
             config: self.set,
             ..Settings::default()

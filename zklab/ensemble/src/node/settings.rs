@@ -189,7 +189,7 @@ impl Settings {
     ///
     /// # Errors
     /// Fails if a server would not start with these entries.
-    pub fn validate_with_tick(&self, tick_ms: u64) -> Result<Vec<String>, LabError> {
+    pub(crate) fn validate_with_tick(&self, tick_ms: u64) -> Result<Vec<String>, LabError> {
         // Start with the mandatory keys. Only warnings about later lines are returned.
         let mut text = format!("tickTime={tick_ms}\ndataDir=/data\nclientPort=2181\n");
         let base_lines = text.lines().count();
@@ -288,7 +288,7 @@ impl Settings {
 
     /// Returns the value of `reconfigEnabled`, if it is set.
     #[must_use]
-    pub fn reconfig_enabled(&self) -> Option<bool> {
+    pub(crate) fn reconfig_enabled(&self) -> Option<bool> {
         Some(self.value("reconfigEnabled")?.eq_ignore_ascii_case("true"))
     }
 
@@ -302,7 +302,7 @@ impl Settings {
     /// Returns true if no setting configures `DigestAuthenticationProvider`, so that the lab can
     /// set its own super user.
     #[must_use]
-    pub fn allows_lab_super_user(&self) -> bool {
+    pub(crate) fn allows_lab_super_user(&self) -> bool {
         let keys = self.config.iter().map(|(key, _)| key.clone());
         let flags = FLAG_VARIABLES.iter().filter_map(|name| self.variable(name));
         let values = self.env.iter().map(|(_, value)| value.clone());

@@ -92,7 +92,7 @@ impl ElectionEventInferrer {
     }
 
     /// Updates the voters after a membership change.
-    pub fn set_nodes(&mut self, voters: &[bool]) {
+    pub(crate) fn set_nodes(&mut self, voters: &[bool]) {
         // Keep the state of removed nodes, whose last messages may still arrive.
         let count = self.servers.len().max(voters.len());
         self.servers.resize_with(count, ServerElection::default);
@@ -102,7 +102,11 @@ impl ElectionEventInferrer {
 
     /// Processes an observation and returns the events that it implies. `pid` is the sender's
     /// current process id. Withheld messages are ignored.
-    pub fn on_observation(&mut self, obs: &Observation, pid: Option<u32>) -> Vec<InferredEvent> {
+    pub(crate) fn on_observation(
+        &mut self,
+        obs: &Observation,
+        pid: Option<u32>,
+    ) -> Vec<InferredEvent> {
         let mut events = Vec::new();
         if obs.caught_by.is_some() {
             return events;
@@ -132,7 +136,7 @@ impl ElectionEventInferrer {
 
     /// Converts a message into a lab event, regardless of what it implies.
     #[must_use]
-    pub fn message_details(
+    pub(crate) fn message_details(
         &self,
         obs: &Observation,
         fate: DeliveryStatus,
@@ -180,7 +184,7 @@ impl ElectionEventInferrer {
     /// Returns true for messages of election, discovery and learner synchronization, and false for
     /// broadcast traffic.
     #[must_use]
-    pub fn is_election_message(obs: &Observation) -> bool {
+    pub(crate) fn is_election_message(obs: &Observation) -> bool {
         match obs.what {
             ObservationKind::Packet {
                 kind: packet::ACK,
@@ -470,7 +474,11 @@ impl ElectionEventInferrer {
 
 /// Returns true if the observation is a message of this type and, if one is given, has this zxid.
 #[must_use]
-pub fn matches_message(obs: &Observation, message_type: MessageType, zxid: Option<i64>) -> bool {
+pub(crate) fn matches_message(
+    obs: &Observation,
+    message_type: MessageType,
+    zxid: Option<i64>,
+) -> bool {
     obs.message_type() == Some(message_type) && zxid.is_none_or(|zxid| obs.zxid() == Some(zxid))
 }
 

@@ -5,7 +5,6 @@ pub(crate) mod broadcast;
 pub mod elections;
 pub mod ownership;
 pub mod stall;
-#[doc(hidden)]
 pub mod tree_readers;
 pub mod txn_trace;
 pub(crate) mod warnings;

@@ -149,7 +149,7 @@ impl TxnTrace {
 
     /// Returns the messages about these zxids. `nodes` maps node indexes to ids.
     #[must_use]
-    pub fn messages_for(
+    pub(crate) fn messages_for(
         &self,
         zxids: &[HexZxid],
         nodes: &[NodeId],
@@ -176,7 +176,7 @@ impl TxnTrace {
     /// Returns the last zxids that the node at `index` had proposed and acknowledged by the lab
     /// time `until_us`.
     #[must_use]
-    pub fn progress_at(
+    pub(crate) fn progress_at(
         &self,
         index: usize,
         node: NodeId,

@@ -397,7 +397,7 @@ pub type AnalysisBySource = [(EventSource, PhaseAnalysis); 2];
 
 /// Analyzes the dissector's events and the events of the servers' feeds separately.
 #[must_use]
-pub fn analyze_by_source(kill: &LeaderKill, events: &[LabEvent]) -> AnalysisBySource {
+pub(crate) fn analyze_by_source(kill: &LeaderKill, events: &[LabEvent]) -> AnalysisBySource {
     let mut own = events
         .iter()
         .filter(|event| event.node == Some(kill.new_leader));
@@ -416,7 +416,7 @@ pub fn analyze_by_source(kill: &LeaderKill, events: &[LabEvent]) -> AnalysisBySo
 
 /// Returns the node that a quorum acknowledged as the leader of this epoch.
 #[must_use]
-pub fn leader_of_epoch(epoch: i64, events: &[LabEvent]) -> Option<NodeId> {
+pub(crate) fn leader_of_epoch(epoch: i64, events: &[LabEvent]) -> Option<NodeId> {
     events.iter().find_map(|event| match event.kind {
         LabEventKind::LeaderElected { epoch: of } if of == epoch => event.node,
         _ => None,
@@ -426,7 +426,11 @@ pub fn leader_of_epoch(epoch: i64, events: &[LabEvent]) -> Option<NodeId> {
 /// Explains each epoch between `old_epoch` and `new_epoch`, which was proposed but never served
 /// clients.
 #[must_use]
-pub fn explain_failed_epochs(old_epoch: i64, new_epoch: i64, events: &[LabEvent]) -> Vec<String> {
+pub(crate) fn explain_failed_epochs(
+    old_epoch: i64,
+    new_epoch: i64,
+    events: &[LabEvent],
+) -> Vec<String> {
     (old_epoch + 1..new_epoch)
         .map(|lost| {
             let proposed = events.iter().find_map(|event| match event.kind {
@@ -453,7 +457,7 @@ pub fn explain_failed_epochs(old_epoch: i64, new_epoch: i64, events: &[LabEvent]
 
 /// Returns the last node that started serving as leader in these events, and its epoch.
 #[must_use]
-pub fn last_leader(events: &[LabEvent]) -> Option<(NodeId, i64)> {
+pub(crate) fn last_leader(events: &[LabEvent]) -> Option<(NodeId, i64)> {
     events.iter().rev().find_map(|event| match event.kind {
         LabEventKind::NodeServing {
             role: Role::Leader,

@@ -135,14 +135,6 @@ pub(super) async fn endpoint_access(
     })
 }
 
-/// Returns the namespace paths of the single node or application that the selector matches.
-///
-/// # Errors
-/// Fails if the selector matches none or several, or the lab has no namespaces.
-pub async fn namespace_paths(lab: &Ensemble, selector: &str) -> Result<NamespacePaths, LabError> {
-    namespaces_of(lab, single_slot(lab, selector).await?)
-}
-
 async fn single_slot(lab: &Ensemble, selector: &str) -> Result<usize, LabError> {
     let selectors = [selector.to_owned()];
     let resolver = SelectorResolver::new(lab, &selectors).await;

@@ -53,7 +53,7 @@ pub type LabParts = (LabSpec, Vec<NodeSpec>, Box<dyn Network>);
 ///
 /// # Errors
 /// Fails if the request is invalid, or the network or the data directory is unavailable.
-pub fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, LabError> {
+pub(crate) fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, LabError> {
     request.validate()?;
     if request.disks != InterceptMode::No {
         crate::disk::check_host_support()?;

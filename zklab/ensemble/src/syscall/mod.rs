@@ -25,7 +25,7 @@ use self::seccomp::PendingSyscall;
 const PATH_MAX: usize = libc::PATH_MAX as usize;
 
 /// Passes each intercepted call to `handle`, until all processes that use the filter have exited.
-pub fn handle_calls_until_exit(listener: &OwnedFd, mut handle: impl FnMut(PendingSyscall)) {
+pub(crate) fn handle_calls_until_exit(listener: &OwnedFd, mut handle: impl FnMut(PendingSyscall)) {
     loop {
         match wait_for_intercepted_call(listener, PollFlags::POLLIN, None) {
             Ok(WaitOutcome::Called) => {}
@@ -48,7 +48,7 @@ pub fn handle_calls_until_exit(listener: &OwnedFd, mut handle: impl FnMut(Pendin
 
 /// Returns the `/proc` path of a file descriptor of another process.
 #[must_use]
-pub fn fd_path(thread: u32, fd: RawFd) -> PathBuf {
+pub(crate) fn fd_path(thread: u32, fd: RawFd) -> PathBuf {
     format!("/proc/{thread}/fd/{fd}").into()
 }
 
@@ -56,7 +56,7 @@ pub fn fd_path(thread: u32, fd: RawFd) -> PathBuf {
 ///
 /// # Errors
 /// Fails if the memory cannot be read.
-pub fn read_u64(thread: u32, address: u64) -> io::Result<u64> {
+pub(crate) fn read_u64(thread: u32, address: u64) -> io::Result<u64> {
     let mut word = [0; 8];
     File::open(format!("/proc/{thread}/mem"))?.read_exact_at(&mut word, address)?;
     Ok(u64::from_ne_bytes(word))
@@ -67,7 +67,7 @@ pub fn read_u64(thread: u32, address: u64) -> io::Result<u64> {
 ///
 /// # Errors
 /// Fails if the memory or the directory cannot be read.
-pub fn read_path(thread: u32, dir: RawFd, address: u64) -> io::Result<PathBuf> {
+pub(crate) fn read_path(thread: u32, dir: RawFd, address: u64) -> io::Result<PathBuf> {
     let memory = File::open(format!("/proc/{thread}/mem"))?;
     let mut path = Vec::new();
     let mut chunk = [0; 256];
@@ -96,7 +96,7 @@ pub fn read_path(thread: u32, dir: RawFd, address: u64) -> io::Result<PathBuf> {
 ///
 /// # Errors
 /// Fails if no file is mapped there.
-pub fn mapped_file(thread: u32, address: u64) -> io::Result<PathBuf> {
+pub(crate) fn mapped_file(thread: u32, address: u64) -> io::Result<PathBuf> {
     let maps = fs::read_to_string(format!("/proc/{thread}/maps"))?;
     let found = maps.lines().find_map(|line| {
         let (from, rest) = line.split_once('-')?;
@@ -127,7 +127,7 @@ pub enum WaitOutcome {
 ///
 /// # Errors
 /// Fails if `poll` fails.
-pub fn wait_for_intercepted_call(
+pub(crate) fn wait_for_intercepted_call(
     listener: &OwnedFd,
     events: PollFlags,
     max_wait: Option<Duration>,

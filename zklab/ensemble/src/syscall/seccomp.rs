@@ -227,7 +227,7 @@ pub struct FilterOptions {
 ///
 /// # Errors
 /// Fails if the process is out of file descriptors.
-pub fn install_filter_before_exec(
+pub(crate) fn install_filter_before_exec(
     command: &mut Command,
     options: FilterOptions,
 ) -> io::Result<OwnedFd> {
@@ -438,7 +438,7 @@ fn send_fd(socket: RawFd, fd: RawFd) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails if no child sends a listener.
-pub fn receive_listener(socket: &OwnedFd) -> io::Result<OwnedFd> {
+pub(crate) fn receive_listener(socket: &OwnedFd) -> io::Result<OwnedFd> {
     let mut byte = [0_u8];
     let mut iov = [IoSliceMut::new(&mut byte)];
     let mut buffer = nix::cmsg_space!(RawFd);
@@ -493,7 +493,7 @@ pub fn is_pending(listener: impl AsFd, pending: PendingSyscall) -> bool {
 ///
 /// # Errors
 /// Fails if the call is no longer pending.
-pub fn complete_without_executing(
+pub(crate) fn complete_without_executing(
     listener: impl AsFd,
     pending: PendingSyscall,
     result: Result<(), i32>,
@@ -505,7 +505,7 @@ pub fn complete_without_executing(
 ///
 /// # Errors
 /// Fails if the call is no longer pending.
-pub fn let_kernel_execute(listener: impl AsFd, pending: PendingSyscall) -> io::Result<()> {
+pub(crate) fn let_kernel_execute(listener: impl AsFd, pending: PendingSyscall) -> io::Result<()> {
     respond(
         listener,
         pending,

@@ -13,9 +13,9 @@ use super::checksum::VIRTIO_HEADER;
 use super::matrix::FIRST_NON_NODE_ENDPOINT;
 
 /// Maximum number of bytes in a capture queue.
-pub const QUEUE_BYTES_MAX: usize = 16 << 20;
+pub(crate) const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// Maximum number of packets in a capture queue.
-pub const QUEUE_PACKETS_MAX: usize = 1 << 16;
+pub(crate) const QUEUE_PACKETS_MAX: usize = 1 << 16;
 
 /// What the emulator did with a captured packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -319,7 +319,6 @@ impl Emulator {
     }
 
     /// Returns the monotonic time of the last request to change a link.
-    #[doc(hidden)]
     #[must_use]
     pub fn changed_us(&self) -> u64 {
         self.changed_us.load(Ordering::Relaxed)

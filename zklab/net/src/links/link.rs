@@ -130,7 +130,7 @@ impl LinkFaults {
     /// Returns true if a fault acts on individual packets, so the sender must not use segmentation
     /// offload.
     #[must_use]
-    pub fn has_per_packet_faults(&self) -> bool {
+    pub(crate) fn has_per_packet_faults(&self) -> bool {
         let probabilities = self.loss + self.duplicate + self.reorder + self.corrupt;
         probabilities > 0.0 || self.rate_bps > 0 || self.jitter_us > 0
     }

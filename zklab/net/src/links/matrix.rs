@@ -59,7 +59,7 @@ impl LinkMatrix {
 
     /// Returns the number of links, including those from an endpoint to itself.
     #[must_use]
-    pub fn link_count(&self) -> usize {
+    pub(crate) fn link_count(&self) -> usize {
         self.links.len()
     }
 
@@ -69,7 +69,7 @@ impl LinkMatrix {
     /// # Panics
     /// Panics if either endpoint has not been added.
     #[must_use]
-    pub fn link_number(&self, from: usize, to: usize) -> usize {
+    pub(crate) fn link_number(&self, from: usize, to: usize) -> usize {
         let position = |endpoint: usize| self.positions.get(endpoint).copied().flatten();
         let (from, to) = (position(from), position(to));
         let (from, to) = from
@@ -122,7 +122,7 @@ impl LinkMatrix {
     /// Returns true if a fault on an outgoing link requires this endpoint to disable segmentation
     /// offload.
     #[must_use]
-    pub fn must_disable_offload(&self, from: usize) -> bool {
+    pub(crate) fn must_disable_offload(&self, from: usize) -> bool {
         let mut others = self.endpoints.iter();
         others.any(|to| self.link(from, *to).has_per_packet_faults())
     }

@@ -50,11 +50,11 @@ use self::programs::ProgramTable;
 pub use self::system::mount_own_proc;
 
 /// Port on which servers accept clients.
-pub const CLIENT_PORT: u16 = 2181;
+pub(crate) const CLIENT_PORT: u16 = 2181;
 /// Port on which the leader accepts learners.
-pub const QUORUM_PORT: u16 = 2888;
+pub(crate) const QUORUM_PORT: u16 = 2888;
 /// Port on which servers exchange votes.
-pub const ELECTION_PORT: u16 = 3888;
+pub(crate) const ELECTION_PORT: u16 = 3888;
 
 /// Distance between the ports that are tried in place of one that is in use.
 const PORT_STEP: usize = 100;

@@ -31,7 +31,7 @@ use super::loopback::claim_name;
 use super::matrix::{FIRST_NON_NODE_ENDPOINT, HOST_CLIENTS_ENDPOINT};
 use super::namespace::{INTERFACE, NamespaceWorker};
 use super::port_forward::apps::AppPorts;
-use super::port_forward::{LocalhostPorts, PortForwarder, PortRequest};
+use super::port_forward::{PortForwarder, PortRequest};
 use super::rtnetlink::RouteSocket;
 use super::sock_diag::{self, destroy_connections};
 use super::{NetKind, Network, UnconnectedSocket, system};
@@ -153,20 +153,10 @@ impl NamespacedNetwork {
         })
     }
 
-    /// Makes the nodes reachable from the host, at their own addresses and on consecutive ports of
-    /// 127.0.0.1. These start at `base_port`, or at the first free range. Must be called inside a
-    /// tokio runtime.
+    /// Forwards ports of 127.0.0.1 to the nodes' client ports. Must be called in a tokio runtime.
     ///
     /// # Errors
     /// Fails if a port is in use.
-    pub fn forward_ports(&mut self, base_port: Option<u16>) -> Result<(), LabError> {
-        self.forward(&PortRequest {
-            localhost: base_port.map_or(LocalhostPorts::FirstFree, LocalhostPorts::From),
-            others: Vec::new(),
-        })
-    }
-
-    /// Like [`Self::forward_ports`], for any choice of ports.
     pub fn forward(&mut self, ports: &PortRequest) -> Result<(), LabError> {
         let addresses: Vec<Ipv4Addr> = self
             .nodes

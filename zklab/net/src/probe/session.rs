@@ -212,24 +212,6 @@ impl Session {
         Ok(DataResponse::decode(&mut Reader::new(&body))?)
     }
 
-    /// Like [`Self::get`], but also returns the zxid of the state that was read.
-    ///
-    /// # Errors
-    /// Fails on a server error, a timeout or a lost connection.
-    pub async fn get_with_zxid(
-        &mut self,
-        path: &str,
-    ) -> Result<(Zxid, DataResponse), SessionError> {
-        let request = PathWatchRequest {
-            path: path.to_owned(),
-            watch: false,
-        };
-        let (zxid, body) = self
-            .call(OpCode::GetData, |out| request.encode(out))
-            .await?;
-        Ok((zxid, DataResponse::decode(&mut Reader::new(&body))?))
-    }
-
     /// Returns the zxid of the state that was read, and the names of a znode's children.
     ///
     /// # Errors

@@ -19,7 +19,6 @@ pub mod read;
 pub mod record;
 pub mod recovery;
 mod saved_plan;
-#[doc(hidden)]
 pub mod timestamp;
 pub mod upgrade;
 pub(crate) mod write_pauses;
@@ -115,7 +114,7 @@ impl RunDir {
     ///
     /// # Errors
     /// Fails if the file cannot be written.
-    pub fn write_ndjson<T: Serialize>(
+    pub(crate) fn write_ndjson<T: Serialize>(
         &self,
         name: &str,
         values: impl IntoIterator<Item = T>,

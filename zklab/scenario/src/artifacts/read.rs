@@ -786,41 +786,6 @@ pub fn find(path: &Path) -> Result<Vec<PathBuf>, LabError> {
     Ok(found)
 }
 
-/// Runs that a summary lists but whose directories were removed.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct DiscardedRuns {
-    /// The results of these runs.
-    pub runs: Vec<RunJson>,
-    /// Whether the invocation was interrupted.
-    pub interrupted: bool,
-}
-
-/// Collects the runs without a directory from each `summary.json` in `path` and its subdirectories.
-#[must_use]
-pub fn discarded_runs(path: &Path) -> DiscardedRuns {
-    let mut discarded = DiscardedRuns::default();
-    let inside = std::fs::read_dir(path).into_iter().flatten().flatten();
-    // Skip symbolic links: `runs/last` points to a directory that is listed anyway.
-    let inside = inside.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    let mut dirs: Vec<PathBuf> = inside.map(|entry| entry.path()).collect();
-    dirs.sort();
-    dirs.insert(0, path.to_owned());
-    for dir in dirs {
-        let bytes = std::fs::read(dir.join("summary.json")).unwrap_or_default();
-        let summary: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-        let cases = list(&summary, "cases").iter().filter(|case| {
-            let folder = text(case, "folder");
-            let name = Path::new(&folder).file_name();
-            // The rounds of `chaos` are next to the directory of their summary.
-            let is_round = |name| dir.with_file_name(name).join("run.json").is_file();
-            name.is_none_or(|name| !dir.join(name).is_dir() && (dir == path || !is_round(name)))
-        });
-        discarded.runs.extend(cases.map(RunJson::from_json));
-        discarded.interrupted |= dir == path && summary["interrupted"] == true;
-    }
-    discarded
-}
-
 /// Maximum search depth. A run directory is directly below `runs`, or below the directory of its
 /// invocation.
 const DEPTH_MAX: u32 = 2;

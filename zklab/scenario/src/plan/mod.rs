@@ -117,7 +117,7 @@ pub enum StepTrigger {
 impl PlannedStep {
     /// Returns the shell command, if this is an `exec` step.
     #[must_use]
-    pub fn exec_command(&self) -> Option<&str> {
+    pub(crate) fn exec_command(&self) -> Option<&str> {
         action::exec_command(&self.do_)
     }
 
@@ -130,7 +130,7 @@ impl PlannedStep {
     ///
     /// # Errors
     /// Fails if the action names a node that a lab of this size does not have.
-    pub fn parse_action(&self, nodes: u8) -> Result<Option<ParsedStep>, LabError> {
+    pub(crate) fn parse_action(&self, nodes: u8) -> Result<Option<ParsedStep>, LabError> {
         let is_wait = self.do_ == action::WAIT || action::waits_for_application(&self.do_);
         if self.exec_command().is_some() || is_wait {
             return Ok(None);
@@ -331,7 +331,7 @@ impl Plan {
     /// Returns true if the steps may leave faults that need healing. A user program can inject any
     /// fault.
     #[must_use]
-    pub fn may_leave_faults(&self) -> bool {
+    pub(crate) fn may_leave_faults(&self) -> bool {
         let mut actions = self.parsed_steps();
         actions.any(|(_, ParsedStep { needs, request, .. })| {
             needs != RequiredLabFeatures::default() || matches!(request, FaultRequest::Client(_))
@@ -346,7 +346,7 @@ impl Plan {
 
     /// Returns the workload's seed, which is independent of the run's other random streams.
     #[must_use]
-    pub fn load_seed(&self) -> u64 {
+    pub(crate) fn load_seed(&self) -> u64 {
         Prng::new(!self.seed.0).next_u64()
     }
 }

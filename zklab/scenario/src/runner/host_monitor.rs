@@ -78,7 +78,7 @@ impl HostMonitor {
 
     /// Starts a measurement interval.
     #[must_use]
-    pub fn start_interval(&self) -> IntervalStart {
+    pub(crate) fn start_interval(&self) -> IntervalStart {
         IntervalStart {
             at_us: now_us(),
             total_cpu_wait_us: cpu_wait_us(),
@@ -87,7 +87,7 @@ impl HostMonitor {
 
     /// Returns the measurements since `start_interval`.
     #[must_use]
-    pub fn reading_since(&self, mark: IntervalStart) -> HostReading {
+    pub(crate) fn reading_since(&self, mark: IntervalStart) -> HostReading {
         let now = now_us();
         let length = now.saturating_sub(mark.at_us).max(1);
         let busy_percent = match (mark.total_cpu_wait_us, cpu_wait_us()) {

@@ -43,7 +43,7 @@ pub fn variables(info: &LabInfo) -> [(&'static str, String); 2] {
 }
 
 /// Kills all leftover processes of the programs of the run in this directory.
-pub fn kill_leftover_programs(run_dir: &Path) {
+pub(crate) fn kill_leftover_programs(run_dir: &Path) {
     descendants::kill_marked_processes(std::process::id(), run_dir);
 }
 

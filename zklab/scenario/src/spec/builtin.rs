@@ -13,7 +13,7 @@ pub struct BuiltinScenario {
 macro_rules! shipped {
     ($($name:literal)*) => {
         /// All built-in scenarios, sorted by name.
-        pub const SHIPPED: &[BuiltinScenario] = &[$(BuiltinScenario {
+        pub(crate) const SHIPPED: &[BuiltinScenario] = &[$(BuiltinScenario {
             name: $name,
             text: include_str!(concat!("../../scenarios/", $name, ".toml")),
         }),*];
@@ -30,7 +30,7 @@ shipped! {
 
 /// Returns the built-in scenario with this name.
 #[must_use]
-pub fn by_name(name: &str) -> Option<BuiltinScenario> {
+pub(crate) fn by_name(name: &str) -> Option<BuiltinScenario> {
     SHIPPED.iter().copied().find(|one| one.name == name)
 }
 

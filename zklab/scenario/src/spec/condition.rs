@@ -14,7 +14,7 @@ use super::reader::{self, Section, Value};
 use super::{UnresolvedStep, bounded_choice};
 
 /// Kinds of events that a step can wait for.
-pub const AWAITABLE_EVENTS: [&str; 22] = [
+pub(crate) const AWAITABLE_EVENTS: [&str; 22] = [
     "node.spawned",
     "node.starting",
     "node.listening",

@@ -36,7 +36,7 @@ pub(super) enum Bound {
 /// Key of the limits on the time without an owner. It also starts the names of their results.
 pub const NO_OWNER_MAX: &str = "no_owner_max";
 /// Key of the limits on the time from a fault to the takeover, and the start of their results' names.
-pub const TAKEOVER_MAX: &str = "takeover_max";
+pub(crate) const TAKEOVER_MAX: &str = "takeover_max";
 /// Prefix of an application's name in its `ProgramResult` and its [`ExpectationResult`].
 pub(crate) const APPLICATION_PREFIX: &str = "application ";
 
@@ -74,7 +74,7 @@ impl Expectations {
     /// Returns the effective expectations, with the `apache` overrides applied if `is_apache` is
     /// set.
     #[must_use]
-    pub fn for_server(&self, is_apache: bool) -> Self {
+    pub(crate) fn for_server(&self, is_apache: bool) -> Self {
         let mut limits = self.clone();
         if let Some(apache) = limits.apache.take().filter(|_| is_apache) {
             for (key, bound) in apache.bounds {

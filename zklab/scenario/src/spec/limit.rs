@@ -139,7 +139,6 @@ impl Expectations {
     }
 
     /// Removes the limits on counts, which hold only for one round of the steps.
-    #[doc(hidden)]
     pub fn remove_counts(&mut self) {
         self.bounds
             .retain(|_, bound| matches!(bound, Bound::Time(_) | Bound::TimeByPath(_)));

@@ -254,7 +254,7 @@ pub(crate) const STEP_KEYS: [&str; 21] = [
 /// Maximum number of times that one step runs.
 const REPEAT_MAX: u64 = 10_000;
 /// The default operation mix of the workload.
-pub const DEFAULT_MIX: &str =
+pub(crate) const DEFAULT_MIX: &str =
     "set=4,cas=3,get=3,watch=1,create=1,delete=1,seq=1,ephemeral=1,multi=1,sync=1,move=1";
 
 impl Scenario {

@@ -279,10 +279,10 @@ fn run_workload(
     let on_milestone = &mut |milestone| on_milestone(milestone, &own);
     match (args.mode, detector) {
         (BenchMode::Watch, detector) => {
-            zklab_bench::measure_watch_delivery_with(plan, detector, on_milestone)
+            zklab_bench::measure_watch_delivery(plan, detector, on_milestone)
         }
         (BenchMode::Churn, detector) => {
-            zklab_bench::measure_session_churn_with(plan, detector, on_milestone)
+            zklab_bench::measure_session_churn(plan, detector, on_milestone)
         }
         (BenchMode::Create, Some(detector)) => {
             warm_up::warm_up_in_short_runs(plan, detector)?;

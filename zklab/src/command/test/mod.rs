@@ -118,7 +118,7 @@ fn run_once(
     case: &Case,
     options: &TestOptions,
 ) -> Result<Verdict, LabError> {
-    report::print_start_with(&context.out, case, options);
+    report::print_start(&context.out, case, options);
     let record = run_with(case, Some(options));
     target_lab::delete_workload_znodes(case);
     let mut record = record?;
@@ -132,7 +132,7 @@ fn run_once(
     let is_kept = is_kept(args, record.verdict);
     // A failure to write the report must not lose the verdict.
     let _ = is_kept.then(|| page::write_html(&case.folder));
-    report::print_result_with(&context.out, &record, &summary, is_kept);
+    report::print_result(&context.out, &record, &summary, is_kept);
     Ok(record.verdict)
 }
 

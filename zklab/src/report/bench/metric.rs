@@ -83,14 +83,14 @@ impl Metric {
 
     /// Marks higher values as better.
     #[must_use]
-    pub fn higher_is_better(mut self) -> Self {
+    pub(crate) fn higher_is_better(mut self) -> Self {
         self.more_is_better = true;
         self
     }
 
     /// Marks the metric as informational, which excludes it from comparisons.
     #[must_use]
-    pub fn exclude_from_comparison(mut self) -> Self {
+    pub(crate) fn exclude_from_comparison(mut self) -> Self {
         self.compared = false;
         self
     }
@@ -129,7 +129,7 @@ impl MinMedianMax {
 
     /// Formats a ratio with its range, such as `2.99× (2.82–3.25)`.
     #[must_use]
-    pub fn format_ratio(&self) -> String {
+    pub(crate) fn format_ratio(&self) -> String {
         match self.range() {
             Some(range) => format!("{} {range}", self.format_median_ratio()),
             None => self.format_median_ratio(),
@@ -138,14 +138,14 @@ impl MinMedianMax {
 
     /// Formats the median ratio, such as `2.99×`.
     #[must_use]
-    pub fn format_median_ratio(&self) -> String {
+    pub(crate) fn format_median_ratio(&self) -> String {
         format!("{}×", three_digits(self.median))
     }
 
     /// Formats an advantage as `2.99× better  (2.82–3.25)`, `1.20× worse` or `the same`, padded to
     /// a fixed width.
     #[must_use]
-    pub fn format_advantage(&self) -> String {
+    pub(crate) fn format_advantage(&self) -> String {
         // For "worse", invert the range along with the median.
         let (shown, text) = match self.median {
             0.995..1.005 => (*self, "the same".to_owned()),
@@ -169,7 +169,7 @@ impl MinMedianMax {
 
     /// Returns the reciprocals, which swaps the two sides of a ratio.
     #[must_use]
-    pub fn inverse(&self) -> Self {
+    pub(crate) fn inverse(&self) -> Self {
         Self {
             min: 1.0 / self.max,
             median: 1.0 / self.median,

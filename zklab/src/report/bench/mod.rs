@@ -121,7 +121,7 @@ impl ComparedServer {
 
     /// Returns the median and range of a metric over all rounds.
     #[must_use]
-    pub fn min_median_max(&self, key: &str) -> Option<MinMedianMax> {
+    pub(crate) fn min_median_max(&self, key: &str) -> Option<MinMedianMax> {
         let values = self.rounds.iter().map(|round| round.figures.get(key));
         MinMedianMax::of(values.flatten().copied())
     }
@@ -195,7 +195,7 @@ impl BenchReport {
     }
 
     /// Adds the baseline and computes each server's ratios to it.
-    pub fn set_baseline(&mut self, floor: ComparedServer) {
+    pub(crate) fn set_baseline(&mut self, floor: ComparedServer) {
         let above = |side: &ComparedServer| {
             let of = |kind: &Metric| match kind.more_is_better {
                 true => ratio(&floor, side, &kind.key),
@@ -331,7 +331,7 @@ impl BenchReport {
     /// Returns the factor by which the first server is better in a metric. Above 1 is better,
     /// whether the metric should be high or low.
     #[must_use]
-    pub fn first_server_advantage(&self, kind: &Metric) -> Option<MinMedianMax> {
+    pub(crate) fn first_server_advantage(&self, kind: &Metric) -> Option<MinMedianMax> {
         let ratio = self.ratios.get(&kind.key)?;
         let advantage = if kind.more_is_better {
             *ratio

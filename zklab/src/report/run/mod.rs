@@ -21,8 +21,7 @@ use std::path::{Path, PathBuf};
 use zklab_base::error::{ErrorContext, LabError};
 pub use zklab_scenario::artifacts::load_series::{LoadSeries, TimeBucket, WriteGap};
 pub use zklab_scenario::artifacts::read::{
-    DiscardedRuns, RecordedAction, RecordedSample, RunData, RunJson, RunOutcome, discarded_runs,
-    find, read_run,
+    RecordedAction, RecordedSample, RunData, RunJson, RunOutcome, find, read_run,
 };
 use zklab_scenario::sweep::SweepOutcome;
 use zklab_scenario::{RunRecord, Verdict};
@@ -48,7 +47,7 @@ pub use crate::analysis::witness::WitnessEntry;
 ///
 /// # Errors
 /// Fails if the directory has no `run.json` or is not writable.
-pub fn write_html(dir: &Path) -> Result<PathBuf, LabError> {
+pub(crate) fn write_html(dir: &Path) -> Result<PathBuf, LabError> {
     let folder = RunData::read(dir)?;
     let name = dir.join("report.html");
     write(&name, &page(&folder))?;
@@ -63,13 +62,13 @@ pub(crate) fn write_sweep_html(dir: &Path, outcome: &SweepOutcome) -> Result<Pat
 
 /// Returns the root cause of a failed run with its evidence, if the run directory shows it.
 #[must_use]
-pub fn read_root_cause(dir: &Path) -> Option<String> {
+pub(crate) fn read_root_cause(dir: &Path) -> Option<String> {
     cause_of(&RunData::read(dir).ok()?)
 }
 
 /// Like [`read_root_cause`], for a run directory that has already been read.
 #[must_use]
-pub fn cause_of(folder: &RunData) -> Option<String> {
+pub(crate) fn cause_of(folder: &RunData) -> Option<String> {
     RootCause::of(folder, &RunTimeline::of(folder)).cause_text()
 }
 

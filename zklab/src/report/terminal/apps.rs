@@ -51,7 +51,7 @@ pub fn up(out: &Printer, report: &UpReport) {
 }
 
 /// Prints the result of an action on applications, one per line.
-pub fn print_actions(out: &Printer, acts: &[AppAction]) {
+pub(crate) fn print_actions(out: &Printer, acts: &[AppAction]) {
     for act in acts {
         let name = out.paint.bold(&act.name);
         out.line(&format!("{name} {}, {}", act.text, format_ms(act.ms)));

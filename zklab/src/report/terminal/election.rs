@@ -256,7 +256,7 @@ fn bar(begin: f64, length: f64, total: f64) -> String {
 /// Formats one of several failovers as a table row, with the heading before the first. Times are in
 /// milliseconds.
 #[must_use]
-pub fn table_row(out: &Printer, number: usize, failover: &Reelection) -> String {
+pub(crate) fn table_row(out: &Printer, number: usize, failover: &Reelection) -> String {
     let ms = |phase: Option<f64>| phase.map_or("–".to_owned(), |ms| format!("{ms:.1}"));
     let mut lines = Vec::new();
     if number == 1 {
@@ -292,7 +292,7 @@ pub fn table_row(out: &Printer, number: usize, failover: &Reelection) -> String 
 }
 
 /// Prints the final result of `kill-leader`. In JSON mode it also includes every failover.
-pub fn print_result(out: &Printer, report: &KillReport) {
+pub(crate) fn print_result(out: &Printer, report: &KillReport) {
     if out.json {
         json(out, report);
         return;

@@ -200,7 +200,7 @@ fn short_ms(ms: f64) -> String {
 
 /// Formats one step of `up --one-by-one` as a line.
 #[must_use]
-pub fn format_startup_step(out: &Printer, step: &StateAfterNodeStart) -> String {
+pub(crate) fn format_startup_step(out: &Printer, step: &StateAfterNodeStart) -> String {
     let paint = out.paint;
     let names = |keep: &dyn Fn(&NodeStateAfterStart) -> bool| -> String {
         let names: Vec<String> = step
@@ -463,7 +463,10 @@ pub fn labs(out: &Printer, labs: &[Status]) {
 
 /// Formats the result of an action on one node.
 #[must_use]
-pub fn format_action(out: &Printer, action: &zklab_ensemble::fault::action::NodeAction) -> String {
+pub(crate) fn format_action(
+    out: &Printer,
+    action: &zklab_ensemble::fault::action::NodeAction,
+) -> String {
     let leader = if action.leader { " (leader)" } else { "" };
     let took = action
         .ms
@@ -476,14 +479,9 @@ pub fn format_action(out: &Printer, action: &zklab_ensemble::fault::action::Node
     )
 }
 
-/// Prints the result of an action on nodes. `has_printed` is true if the per-node lines were
-/// already printed.
-pub fn print_actions(out: &Printer, report: &ActionReport, has_printed: bool) {
-    print_actions_and_faults(out, report, &[], has_printed);
-}
-
-/// Like [`print_actions`], but also prints the descriptions of the faults that the action injected.
-pub(crate) fn print_actions_and_faults(
+/// Prints the result of an action on nodes, and the faults that it injected. `has_printed` is true
+/// if the per-node lines were already printed.
+pub(crate) fn print_actions(
     out: &Printer,
     report: &ActionReport,
     injected: &[FaultDetails],
@@ -546,7 +544,7 @@ pub(crate) fn print_actions_and_faults(
 }
 
 /// Prints the result of `add` or `rm`. Restarts of other nodes were printed earlier.
-pub fn membership_changed(out: &Printer, report: &MemberReport) {
+pub(crate) fn membership_changed(out: &Printer, report: &MemberReport) {
     out.json(report);
     out.line(&changed_line(out, report));
     if let Some(paused) = report.writes_paused_ms {
@@ -586,7 +584,7 @@ fn changed_line(out: &Printer, report: &MemberReport) -> String {
 }
 
 /// Prints the result of `down --if-up` for a lab that is not running.
-pub fn not_up(out: &Printer, lab: &str) {
+pub(crate) fn not_up(out: &Printer, lab: &str) {
     out.json(&DownReport {
         v: 1,
         cmd: "down".to_owned(),

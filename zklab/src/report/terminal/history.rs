@@ -125,7 +125,13 @@ fn print_load(
 }
 
 /// Prints the result of a history check.
-pub fn print_verdict(out: &Printer, name: &str, op_count: usize, ms: f64, verdict: &Verdict) {
+pub(crate) fn print_verdict(
+    out: &Printer,
+    name: &str,
+    op_count: usize,
+    ms: f64,
+    verdict: &Verdict,
+) {
     let rules: Vec<_> = verdict
         .rules
         .iter()
@@ -191,7 +197,7 @@ pub fn print_verdict(out: &Printer, name: &str, op_count: usize, ms: f64, verdic
 }
 
 /// Prints the result of comparing the servers' transaction logs.
-pub fn print_log_comparison(out: &Printer, verdict: &LogsVerdict) {
+pub(crate) fn print_log_comparison(out: &Printer, verdict: &LogsVerdict) {
     let dirs: Vec<_> = verdict
         .dirs
         .iter()

@@ -55,7 +55,7 @@ pub fn fault(out: &Printer, report: &FaultReport) {
 }
 
 /// Prints the result of `drop` or `hold`.
-pub fn print_drop_or_hold_report(out: &Printer, report: &DropOrHoldReport, hold: bool) {
+pub(crate) fn print_drop_or_hold_report(out: &Printer, report: &DropOrHoldReport, hold: bool) {
     out.json(report);
     let armed = format!("{} armed: {}", report.id, report.what);
     if report.caught.is_empty() {

@@ -60,7 +60,7 @@ impl Progress {
     }
 
     /// Hides the indicator while `print` writes output.
-    pub fn suspend_while(&self, print: impl FnOnce()) {
+    pub(crate) fn suspend_while(&self, print: impl FnOnce()) {
         match &self.bar {
             Some(bar) => bar.suspend(print),
             None => print(),

@@ -140,12 +140,7 @@ pub(super) fn experience_line(experience: &ExperiencedFaultCounts) -> String {
 }
 
 /// Prints the lab, seed and faults before the user's command starts.
-pub fn print_start(out: &Printer, case: &Case) {
-    print_start_with(out, case, &TestOptions::default());
-}
-
-/// Like [`print_start`], for a case whose faults may come from a rotation.
-pub(crate) fn print_start_with(out: &Printer, case: &Case, options: &TestOptions) {
+pub(crate) fn print_start(out: &Printer, case: &Case, options: &TestOptions) {
     let plan = &case.plan;
     let lab = match &case.on {
         Some(existing) => format!("lab {}", existing.name),
@@ -170,13 +165,7 @@ pub(crate) fn print_start_with(out: &Printer, case: &Case, options: &TestOptions
 }
 
 /// Prints the result after the user's command has exited and the lab has stopped.
-pub fn print_result(out: &Printer, record: &RunRecord, is_dir_kept: bool) {
-    let summary = ApplicationSummary::read(record.folder.as_ref(), record.faults > 0);
-    print_result_with(out, record, &summary, is_dir_kept);
-}
-
-/// Like [`print_result`], for a run whose traffic has already been analyzed.
-pub(crate) fn print_result_with(
+pub(crate) fn print_result(
     out: &Printer,
     record: &RunRecord,
     summary: &ApplicationSummary,

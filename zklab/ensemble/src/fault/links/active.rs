@@ -246,7 +246,7 @@ impl LinkFaultSet {
 
     /// Adds the links of a new node, with the base settings from `profile`. The network must
     /// already have these links.
-    pub fn add_node(&self, net: &dyn Network, node: NodeId, profile: Option<&LinkProfile>) {
+    pub(crate) fn add_node(&self, net: &dyn Network, node: NodeId, profile: Option<&LinkProfile>) {
         let mut state = self.lock();
         let slot = node.index();
         state.base.join(slot);
@@ -304,7 +304,7 @@ impl LinkFaultSet {
     }
 
     /// Calls `draw` with the seeded random generator.
-    pub fn with_prng<T>(&self, draw: impl FnOnce(&mut Prng) -> T) -> T {
+    pub(crate) fn with_prng<T>(&self, draw: impl FnOnce(&mut Prng) -> T) -> T {
         draw(&mut self.lock().prng)
     }
 
@@ -343,7 +343,7 @@ impl LinkFaultSet {
 
     /// Heals the selected faults on the links between the `core` nodes. They stay active on all
     /// other links.
-    pub fn heal_links_within_group(
+    pub(crate) fn heal_links_within_group(
         &self,
         net: &dyn Network,
         core: &[usize],
@@ -354,7 +354,11 @@ impl LinkFaultSet {
     }
 
     /// Removes all link settings from these links. Partitions stay.
-    pub fn remove_link_settings(&self, net: &dyn Network, links: &[LinkEnds]) -> HealOutcome {
+    pub(crate) fn remove_link_settings(
+        &self,
+        net: &dyn Network,
+        links: &[LinkEnds],
+    ) -> HealOutcome {
         let is_set =
             |pair: &LinkEnds, effect: &LinkEffect| links.contains(pair) && !effect.blocks_traffic();
         self.remove_effects(net, |_| true, is_set)

@@ -219,7 +219,7 @@ impl LinkChange {
 
     /// Returns true if this change sets every field that `other` sets.
     #[must_use]
-    pub fn sets_all_fields_of(&self, other: &Self) -> bool {
+    pub(crate) fn sets_all_fields_of(&self, other: &Self) -> bool {
         LINK_SETTINGS
             .iter()
             .filter(|setting| setting.kind.is_set(other))
@@ -288,7 +288,7 @@ pub fn format_rate(bps: u64) -> String {
 ///
 /// # Errors
 /// Fails if the text is not a number between 0 and 1 (100 %).
-pub fn parse_probability(text: &str) -> Result<f64, String> {
+pub(crate) fn parse_probability(text: &str) -> Result<f64, String> {
     let (number, scale) = match text.strip_suffix('%') {
         Some(number) => (number.trim(), 100.0),
         None => (text, 1.0),
@@ -312,7 +312,7 @@ pub fn parse_probability(text: &str) -> Result<f64, String> {
 ///
 /// # Errors
 /// Fails if the text is not a positive rate with a unit.
-pub fn parse_rate(text: &str) -> Result<u64, String> {
+pub(crate) fn parse_rate(text: &str) -> Result<u64, String> {
     let units = [("gbit", 1e9), ("mbit", 1e6), ("kbit", 1e3), ("bit", 1.0)];
     parse_scaled(text, &units)
         .filter(|bits| *bits > 0)

@@ -53,7 +53,7 @@ impl PartitionStyle {
 
     /// Returns the port forwarding state for outside clients that the partition includes.
     #[must_use]
-    pub fn forward_state(self) -> ForwardState {
+    pub(crate) fn forward_state(self) -> ForwardState {
         match self {
             Self::Drop | Self::Jam => ForwardState::Shut,
             Self::Slow => ForwardState::Open,
@@ -63,7 +63,7 @@ impl PartitionStyle {
 
     /// Returns the past participle that reports use for this style, such as `cut`.
     #[must_use]
-    pub fn past_tense(self) -> &'static str {
+    pub(crate) fn past_tense(self) -> &'static str {
         match self {
             Self::Drop => "cut",
             Self::Jam => "jammed",
@@ -74,7 +74,7 @@ impl PartitionStyle {
 }
 
 /// Names of the partition kinds that choose their nodes themselves.
-pub const PARTITION_KIND_NAMES: [&str; 7] = [
+pub(crate) const PARTITION_KIND_NAMES: [&str; 7] = [
     "majority", "minority", "halves", "isolate", "leader", "bridge", "ring",
 ];
 
@@ -121,7 +121,7 @@ pub fn one_way(from: &[usize], to: &[usize]) -> Vec<LinkEnds> {
 
 /// Returns all links among these nodes.
 #[must_use]
-pub fn between_all(nodes: &[usize]) -> Vec<LinkEnds> {
+pub(crate) fn between_all(nodes: &[usize]) -> Vec<LinkEnds> {
     one_way(nodes, nodes)
 }
 
@@ -134,7 +134,7 @@ pub fn complement(nodes: &[usize], group: &[usize]) -> Vec<usize> {
 
 /// Converts links between indices into `nodes` to links between the slots at those indices.
 #[must_use]
-pub fn map_to_slots(nodes: &[usize], links: Vec<LinkEnds>) -> Vec<LinkEnds> {
+pub(crate) fn map_to_slots(nodes: &[usize], links: Vec<LinkEnds>) -> Vec<LinkEnds> {
     let links = links.into_iter();
     links.map(|(a, b)| (nodes[a], nodes[b])).collect()
 }

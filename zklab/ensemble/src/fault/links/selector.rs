@@ -44,7 +44,7 @@ impl<'a> SelectorResolver<'a> {
     ///
     /// # Errors
     /// Fails if the selector matches nothing.
-    pub fn slots_matching(&self, selector: &str) -> Result<Vec<usize>, LabError> {
+    pub(crate) fn slots_matching(&self, selector: &str) -> Result<Vec<usize>, LabError> {
         let targets = self.targets(&[selector.to_owned()])?;
         Ok(targets.into_iter().map(Target::slot).collect())
     }
@@ -108,7 +108,7 @@ impl<'a> SelectorResolver<'a> {
     ///
     /// # Errors
     /// Fails if a selector matches no link.
-    pub fn all_links(&self, selectors: &[String]) -> Result<Vec<LinkEnds>, LabError> {
+    pub(crate) fn all_links(&self, selectors: &[String]) -> Result<Vec<LinkEnds>, LabError> {
         let mut links = Vec::new();
         for word in selectors {
             links.extend(self.links(word)?);
@@ -119,15 +119,9 @@ impl<'a> SelectorResolver<'a> {
     }
 }
 
-/// Returns the name of a link between two nodes, such as `n1>n2`.
-#[must_use]
-pub fn link_name((from, to): LinkEnds) -> String {
-    format!("{}>{}", NodeId::from_index(from), NodeId::from_index(to))
-}
-
 /// Returns the names of links whose endpoints can be nodes, applications or `clients`.
 #[must_use]
-pub fn link_names(lab: &Ensemble, links: &[LinkEnds]) -> Vec<String> {
+pub(crate) fn link_names(lab: &Ensemble, links: &[LinkEnds]) -> Vec<String> {
     let name = |(from, to): &LinkEnds| format!("{}>{}", lab.slot_name(*from), lab.slot_name(*to));
     links.iter().map(name).collect()
 }

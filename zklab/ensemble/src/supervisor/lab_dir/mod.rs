@@ -29,7 +29,7 @@ use crate::disk::free_space::writable_bytes;
 use crate::node::descendants;
 
 /// Overrides the root directory, for tests.
-pub const RUNTIME_DIR_ENV_VAR: &str = "ZKLAB_RUNTIME_DIR";
+pub(crate) const RUNTIME_DIR_ENV_VAR: &str = "ZKLAB_RUNTIME_DIR";
 
 /// Maximum length of a lab name. The path of the lab's socket must fit in 108 bytes.
 const NAME_MAX: usize = 40;
@@ -242,7 +242,7 @@ impl RuntimeDir {
     ///
     /// # Errors
     /// Fails if a file cannot be removed.
-    pub fn clean_up_after_supervisor(supervisor: Pid) -> Result<(), LabError> {
+    pub(crate) fn clean_up_after_supervisor(supervisor: Pid) -> Result<(), LabError> {
         let root = Self::locate()?;
         // A child that the supervisor had just forked may hold the lab's lock for a moment.
         let deadline = Instant::now() + SERVER_EXIT_TIMEOUT;
@@ -281,7 +281,7 @@ impl RuntimeDir {
     /// # Errors
     /// Fails if the lab is already running, or another lab uses the same data directory. Nothing is
     /// written in these cases.
-    pub fn create_and_lock_lab_dir(
+    pub(crate) fn create_and_lock_lab_dir(
         &self,
         name: &str,
         cleanup: &CleanupList,
@@ -356,7 +356,7 @@ impl RuntimeDir {
     ///
     /// # Errors
     /// Fails if its parent directory cannot be created.
-    pub fn startup_logs_dir(&self, lab: &str) -> Result<PathBuf, LabError> {
+    pub(crate) fn startup_logs_dir(&self, lab: &str) -> Result<PathBuf, LabError> {
         let all = self.startup_logs_root();
         ensure_private_dir(&all)?;
         Ok(all.join(lab))
@@ -379,7 +379,7 @@ impl RuntimeDir {
     ///
     /// # Errors
     /// Always fails.
-    pub fn unknown_lab<T>(&self, name: &str) -> Result<T, LabError> {
+    pub(crate) fn unknown_lab<T>(&self, name: &str) -> Result<T, LabError> {
         let labs = self.list_running_and_clean_up()?;
         let guess = closest_match(name, labs.iter().map(String::as_str))
             .map(|other| format!("; did you mean {other}?"))
@@ -469,7 +469,7 @@ impl LabDir {
 
     /// Returns the path of an application's log.
     #[must_use]
-    pub fn app_log(&self, name: &str) -> PathBuf {
+    pub(crate) fn app_log(&self, name: &str) -> PathBuf {
         self.dir.join(format!("app-{name}.log"))
     }
 
@@ -486,7 +486,7 @@ impl LabDir {
     ///
     /// # Errors
     /// Fails if the file cannot be written.
-    pub fn save_cleanup_list(&self, cleanup: &CleanupList) -> Result<(), LabError> {
+    pub(crate) fn save_cleanup_list(&self, cleanup: &CleanupList) -> Result<(), LabError> {
         let context = || format!("cannot write {}", self.cleanup_file().display());
         let text = serde_json::to_vec(cleanup).doing(context)?;
         let new = self.dir.join("lab.json.new");

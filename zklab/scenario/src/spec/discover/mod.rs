@@ -98,7 +98,7 @@ pub fn scenario_with(path: &Path, overrides: LabOverrides<'_>) -> Result<Scenari
 }
 
 /// Like [`scenarios`], with changes to each scenario's lab.
-pub fn scenarios_with(
+pub(crate) fn scenarios_with(
     paths: &[PathBuf],
     filter: Option<&str>,
     overrides: LabOverrides<'_>,
