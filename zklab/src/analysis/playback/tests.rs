@@ -8,7 +8,8 @@ use zklab_scenario::artifacts::read::RunData;
 
 use super::frame::ServerCard;
 use super::*;
-use crate::analysis::{elections, test_event};
+use crate::analysis::elections;
+use crate::analysis::test_events::test_event;
 
 /// n3 leads and is cut off with two transactions of its own. n1 lags, and n4 is an observer.
 const FAILOVER: &str = r#"

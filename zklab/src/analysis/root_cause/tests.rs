@@ -8,7 +8,7 @@ use zklab_ensemble::observe::txn_trace::TraceCoverage;
 use zklab_scenario::artifacts::load_series::LoadSeries;
 
 use super::*;
-use crate::analysis::test_event;
+use crate::analysis::test_events::test_event;
 
 /// n3 leads epoch 1, and both followers have joined it.
 const START: &str = "n1 starts; n2 starts; n3 starts; n3 leads 1 0.0 0; \

@@ -9,7 +9,7 @@ use serde_json::json;
 use zklab_base::event::LabEventKind;
 
 use super::*;
-use crate::analysis::test_event;
+use crate::analysis::test_events::test_event;
 
 fn failing() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/report/failing")

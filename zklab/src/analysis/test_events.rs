@@ -1,0 +1,10 @@
+//! Builds the events of tests.
+
+/// Converts a test's event, which may omit the fields that do not matter to it.
+#[track_caller]
+pub(crate) fn test_event(fields: serde_json::Value) -> zklab_base::event::LabEvent {
+    let mut event = serde_json::json!({"v": 1, "seq": 0, "lab": "", "src": "lab"});
+    let all = event.as_object_mut().unwrap();
+    all.extend(fields.as_object().unwrap().clone());
+    zklab_scenario::artifacts::upgrade::event(event).unwrap()
+}
