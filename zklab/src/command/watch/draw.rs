@@ -5,7 +5,7 @@
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
-use zklab_base::event::FaultKind;
+use zklab_base::event::{FaultKind, LabEventKind};
 use zklab_ensemble::cluster::status::{NodeStatus, Status};
 
 use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};
@@ -408,7 +408,7 @@ fn recent_events(pen: &mut Painter<'_>, screen: &ViewModel, top: u16, bottom: u1
         let node = event.node.map_or("–".to_owned(), |node| node.to_string());
         pen.write_text(11, y, &node, bold());
         let kind = event.kind_name();
-        let x = pen.write_text(15, y, &format!("{kind:<18}"), event_style(&kind));
+        let x = pen.write_text(15, y, &format!("{kind:<18}"), event_style(&event.kind));
         pen.write_text(x + 1, y, &events::describe(&event.kind), plain());
     }
 }
@@ -449,11 +449,19 @@ fn draw_paragraph(
     y
 }
 
-fn event_style(kind: &str) -> Style {
+fn event_style(kind: &LabEventKind) -> Style {
     let color = match kind {
-        "node.serving" | "leader.elected" | "quorum.regained" | "fault.off" => GREEN,
-        "fault.on" | "node.exited" | "quorum.lost" | "node.stepped_down" => RED,
-        "election.started" | "host.stall" | "node.not_serving" => ORANGE,
+        LabEventKind::NodeServing { .. }
+        | LabEventKind::LeaderElected { .. }
+        | LabEventKind::QuorumRegained { .. }
+        | LabEventKind::FaultOff(_) => GREEN,
+        LabEventKind::FaultOn(_)
+        | LabEventKind::NodeExited { .. }
+        | LabEventKind::QuorumLost { .. }
+        | LabEventKind::SteppedDown { .. } => RED,
+        LabEventKind::ElectionStarted { .. }
+        | LabEventKind::HostStall { .. }
+        | LabEventKind::NodeNotServing { .. } => ORANGE,
         _ => Color::Reset,
     };
     plain().fg(color)
