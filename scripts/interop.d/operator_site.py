@@ -119,18 +119,20 @@ class Site:
         return waiting
 
     def problem(self, server: Server) -> str:
-        """Returns the state and the reason that zkd shows, unless the state is ok."""
+        """Returns the state and the reason that zkd shows, unless it is ok and waits for no voter."""
         if self.kind != "zkd":
             return ""
         output = self.run_zkd(server, "status" if server.alive() else "check").stdout
-        found = re.search(r"(?<=data state: )(incomplete|conflict) \(.*?\)", output)
+        found = re.search(r"(?<=data state: )(incomplete|conflict) \(.*?\)|waiting for voters", output)
         return found[0] if found else ""
 
     def resolve(self, waiting: list[Server], allowed: list[Server]) -> list[Server]:
         """Runs one `zkd data` command as the manual advises, and returns the servers that got it."""
         problems = {server: problem for server in waiting if (problem := self.problem(server))}
         unwanted = [server for server in self.servers if server not in self.with_latest_data]
-        if any(server not in problems for server in self.with_latest_data):
+        if "waiting for voters" in problems.values():
+            action, servers = "keep", self.with_latest_data
+        elif any(server not in problems for server in self.with_latest_data):
             action, servers = "discard", list(problems)
         elif unwanted and any(problem.startswith("conflict") for problem in problems.values()):
             action, servers = "discard", unwanted

@@ -30,4 +30,5 @@ def test_renumbered_servers(case):
 
 @test("operators")
 def test_writes_of_a_lone_survivor(case):
-    expect(case, 19, "others start first", ["run_survivor_alone: conflict (other-history); zkd data discard"])
+    stops = ["incomplete (other-member-list); zkd data keep", "conflict (other-history); zkd data discard"]
+    expect(case, 19, "others start first", [f"run_survivor_alone: {stop}" for stop in stops])

@@ -55,7 +55,11 @@ fn newer_zxid_beats_higher_id() {
     sim.start(2);
     sim.run_ms(1_000);
     assert_eq!(sim.state(2), Some(Leading));
-    sim.annotate("a client writes: 1 and 2 log the transaction; 3 has not started yet");
+    sim.annotate("server 3 joins, and dies");
+    sim.start(3);
+    sim.run_ms(1_000);
+    sim.kill(3);
+    sim.annotate("a client writes: 1 and 2 log the transaction");
     sim.send_create_request(1, "/a");
     sim.run_ms(100);
     sim.annotate("the leader dies");

@@ -16,7 +16,7 @@ use zkd::sim::{Coverage, Mutation, Outcome, Plan, Violation, World};
 const DEFAULT_SEEDS: std::ops::Range<u64> = 0..200;
 /// Situations that need an operator action and a fault at the same time. They must occur once in
 /// 1,000 seeds, and all others once in 50.
-const RARE_SITUATIONS: [&str; 9] = [
+const RARE_SITUATIONS: [&str; 11] = [
     "fenced_servers",
     "emptied_quorums",
     "stale_starts",
@@ -24,6 +24,8 @@ const RARE_SITUATIONS: [&str; 9] = [
     "stored_conflicts",
     "late_copies",
     "lossy_wipes",
+    "rollbacks",
+    "kept_commits",
     "oversized_requests",
     "stale_configurations",
 ];

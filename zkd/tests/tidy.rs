@@ -27,7 +27,7 @@ const CRATES: [(&str, &str); 15] = [
     ),
     ("zkd/runtime", "status config_files runtime"),
     ("zkd/sim", "sim"),
-    ("zkd", "client command cli main"),
+    ("zkd", "command cli main"),
     (
         "zklab/base",
         "clock rlimit process_stat tcp_table id event error",
@@ -77,8 +77,8 @@ const IO_APIS: [(&str, &str); 13] = [
     ("nix::", "leave system calls to the runtime"),
 ];
 
-/// The only file of the protocol that may access the file system.
-const DISK_FILE: &str = "storage/disk.rs";
+/// The only module of the protocol that may access the file system.
+const DISK_MODULE: [&str; 2] = ["storage/disk.rs", "storage/disk/"];
 
 /// The only file of the protocol that may use a second thread. `std::thread::scope` ensures
 /// that the thread ends before the function that spawned it returns.
@@ -516,7 +516,11 @@ fn only_drivers_do_io() {
     ];
     let mut violations = Vec::new();
     let mut sources = sources_of(&CRATES[..PROTOCOL_CRATE_COUNT]);
-    sources.retain(|source| source.crate_path != DISK_FILE);
+    sources.retain(|source| {
+        !DISK_MODULE
+            .iter()
+            .any(|path| source.crate_path.starts_with(path))
+    });
     sources.extend(runtime_crate_sources().filter(|source| source.module() == "status"));
     for source in sources {
         for (number, line) in source.code() {

@@ -10,12 +10,11 @@
 //! which `scripts/planted tests` applies to a copy of the source.
 
 macro_rules! bugs {
-    ($(#[doc = $doc:literal] $bug:ident = $name:literal,)+ [retired] $($retired:ident)+) => {
+    ($(#[doc = $doc:literal] $bug:ident = $name:literal,)+) => {
         /// A planted bug.
         #[derive(Clone, Copy, PartialEq, Eq)]
         pub enum Planted {
             $(#[doc = $doc] $bug,)+
-            $(#[doc(hidden)] $retired,)+
         }
 
         #[cfg(feature = "planted")]
@@ -111,16 +110,10 @@ bugs! {
     YieldsToAnyEpoch = "yields-to-any-epoch",
     /// A catch-up scans the transaction log from its first byte, however long that takes.
     IndexIgnored = "index-ignored",
-
-    // Released variants whose bugs are patches now. They cannot be planted.
-    [retired]
-    VotesUnordered JoinerComparesAll LeaderWaitsInVain DiffZxidTaken OutstandingUnsent
-    EpochShownEarly DiffAckedEarly FailedCutIgnored BrokenSnapKept AnybodyReconfigures
-    PurgeCountsDamaged PzxidGoesBack CversionGoesBack ClosedPathsIgnored ReplayKeepsAcl
-    Create2Skipped RollBackForgets VersionMinusOne ClosingSessionWrites MultiNoUpgrade
-    LocalEphemeral ModesReplace RemovesPersistent WatcherStays NoWatcherUntold EventWithoutRead
-    ExistsWithoutRead AclForAnybody AclEntriesTwice UnknownUser PeerNeedNotLogIn ProofUnchecked
-    AnyCertificate NeedIsWant LabTieIsOrder LabSyncFromAnswer LabNumberTwice LabEndUnseen
+    /// A candidate continues with any quorum, even if its voters were emptied or restored.
+    RosterIgnored = "roster-ignored",
+    /// A leader synchronizes a learner that has a committed transaction which the leader lacks.
+    CommittedDiscarded = "committed-discarded",
 }
 
 /// Returns true if the bug is planted. Without the feature `planted`, it never is.

@@ -52,6 +52,9 @@ fn run_standalone(node: &mut Node, work: impl FnOnce(&Node)) {
     node.configure(&format!(
         "clientPort={CLIENT_PORT}\nclientPortAddress={host}\nskipACL=yes"
     ));
+    if node.version_dir().join("currentEpoch").exists() {
+        zkd(node, "data keep", 0);
+    }
     node.start();
     work(node);
     node.stop();
@@ -246,6 +249,8 @@ fn members_without_the_start_of_their_history_lose_against_an_intact_one() {
         }
     }
     assert!(zkd(&nodes[2], "data keep", 0).contains("readable: no client writes"));
+    // The only intact voter is no quorum.
+    zkd(&nodes[0], "data keep", 0);
     start(&mut nodes);
     assert!(nodes.iter().all(|node| has(node, "/old")));
 }

@@ -338,6 +338,9 @@ fn a_stopped_container_needs_only_its_snapshots() {
         }
     }
     fs::remove_file(node.data_dir().join("identity")).unwrap();
+    // These files no longer show that the logs were not needed.
+    assert!(zkd(&node, "check", 3).contains("lost-log-dir"));
+    zkd(&node, "data keep", 0);
     node.start();
     assert!(has(&node, "/kept"));
 }

@@ -15,6 +15,7 @@ mod data_state;
 mod diagnostics;
 mod ensemble;
 mod file_pattern;
+mod forgetful_voters;
 mod four_letter;
 mod harness;
 mod identity;

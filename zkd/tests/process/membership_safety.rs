@@ -94,6 +94,7 @@ fn a_stale_server_is_kept_out_and_does_not_win_the_next_election() {
     // The operator chooses to keep the data of server 3.
     kill(&mut ensemble.nodes);
     ensemble.nodes[..2].iter().for_each(wipe);
+    crate::data_state::zkd(&ensemble.nodes[2], "data keep", 0);
     ensemble.nodes[2].spawn();
     ensemble.nodes[0].start();
     assert!(has(&ensemble.nodes[0], "/old"));

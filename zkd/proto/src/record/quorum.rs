@@ -119,6 +119,10 @@ pub mod packet {
     /// No other type has this first byte.
     #[doc(hidden)]
     pub const HEARTBEAT: i32 = 101 << 24;
+    /// Leader to learner, in place of DIFF, TRUNC or SNAP: the leader lacks a transaction that the
+    /// learner knows to be committed. Only sent to a zkd learner that has reported one.
+    #[doc(hidden)]
+    pub const CONFLICT: i32 = 102;
 
     /// Returns the name of a packet type, for the server log and reports.
     #[must_use]
@@ -145,6 +149,7 @@ pub mod packet {
             INFORMANDACTIVATE => "INFORMANDACTIVATE",
             LEASE => "LEASE",
             HEARTBEAT => "HEARTBEAT",
+            CONFLICT => "CONFLICT",
             _ => "unknown",
         }
     }

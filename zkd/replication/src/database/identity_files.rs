@@ -17,8 +17,9 @@ use zkd_proto::log::warn;
 use super::{DataDirs, SetAside, StartSettings, checked_json};
 use crate::data_state::{DataReason, DataStatus, are_different_ids};
 use crate::identity::{RestoreOrigin, is_ensemble_id, shorten_restore_name};
-use crate::ids::Zxid;
+use crate::ids::{ServerId, Zxid};
 use crate::prng::Prng;
+use crate::quorum::Roster;
 use crate::storage::disk::{read_full, write_atomically};
 use crate::storage::spare_log::{self, WithSpareLog};
 use crate::storage::{Dir, Disk, DiskFile, IDENTITY_FILE, StorageError, floor, spare_snapshot};
@@ -57,6 +58,9 @@ pub struct IdentityRecord {
     /// The restore that wrote this database.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreOrigin>,
+    /// The quorum rule under which `server` last served.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roster: Option<Roster>,
 }
 
 impl IdentityRecord {
@@ -157,6 +161,7 @@ impl IdentityFiles {
             stopped_at: None,
             // The copy in `dataDir` may describe a database that was removed by hand.
             restore: inner.restore.clone(),
+            roster: (stored.roster.clone()).filter(|_| server.is_none() || stored.server == server),
             ..stored
         };
 
@@ -167,6 +172,32 @@ impl IdentityFiles {
             log_copy,
             lacks_logs,
             last_succeeded: None,
+        }
+    }
+
+    /// Drops the roster unless this server wrote the database last. Emptied, restored and copied
+    /// files are not the ones with which it served.
+    pub fn keep_roster_if(&mut self, has_own_floor: bool) {
+        self.record.roster.take_if(|_| !has_own_floor);
+    }
+
+    /// Marks a separate `dataLogDir` as used before a standalone server creates its database. After
+    /// a crash in between, the directory would otherwise look like one that is not mounted.
+    pub(super) fn claim_log_dir_of_new_database(
+        &self,
+        dirs: &DataDirs<impl Disk>,
+    ) -> Result<(), StorageError> {
+        let disk = &dirs.disk;
+        let is_new = self.record.server.is_none()
+            && dirs.separate_log_dir.is_some()
+            && !has_file(disk, Dir::Snap, "snapshot.")
+            && disk
+                .list(Dir::Log)
+                .is_ok_and(|names| names.iter().all(|name| !name.starts_with("log.")))
+            && disk.is_missing(Dir::Log, IDENTITY_FILE);
+        match is_new {
+            true => self.record.store(disk, Dir::Log),
+            false => Ok(()),
         }
     }
 
@@ -255,6 +286,7 @@ impl IdentityFiles {
                 DataReason::OtherServer,
                 self.find_other_owner(settings).filter(|_| has_history),
             ),
+            (DataReason::OtherMemberList, self.find_abandoned_voters()),
             (
                 DataReason::OtherHistory,
                 (self.record.conflict_at == Some(last.0)).then(|| conflict.to_owned()),
@@ -287,6 +319,23 @@ impl IdentityFiles {
         ))
     }
 
+    /// Describes the roster of a former member that is to run standalone, if the other voters are a
+    /// quorum without it.
+    fn find_abandoned_voters(&self) -> Option<String> {
+        let roster = self.record.roster.as_ref()?;
+        let former_id = ServerId(self.inner.server.or(self.outer.server)?);
+        if self.record.server.is_some() || roster.is_covered_by(former_id) {
+            return None;
+        }
+
+        let voters = Vec::from_iter(roster.verifier().voters().iter().map(ServerId::to_string));
+        Some(format!(
+            "this server is configured as standalone, but it last served as server {former_id} of an \
+             ensemble with the voters {}, which can accept writes without it",
+            voters.join(", ")
+        ))
+    }
+
     /// Describes the loss if the database had its transaction logs in a directory that is gone.
     fn find_lost_logs(&self, disk: &impl Disk, last: Zxid) -> Option<String> {
         if !self.lacks_logs || self.inner.stopped_at.is_some_and(|zxid| zxid <= last.0) {
@@ -296,18 +345,25 @@ impl IdentityFiles {
         let paths = [Dir::Snap, Dir::Log].map(|dir| disk.path(dir, ""));
         let [snap_dir, log_dir] = paths.each_ref().map(|path| path.components().as_path());
         let Some(earlier) = &self.inner.log_dir else {
-            if !has_file(disk, Dir::Snap, "backup.")
-                && !has_file(disk, Dir::Snap, IDENTITY_FILE)
-                && self.record.log_dir.is_some()
+            if has_file(disk, Dir::Snap, "backup.")
+                || has_file(disk, Dir::Snap, IDENTITY_FILE)
+                || self.record.log_dir.is_none()
             {
-                warn!(
-                    "{} has snapshots, but {} has no transaction logs. If this server has had \
-                     clients, their latest writes are missing; check dataLogDir",
-                    snap_dir.display(),
-                    log_dir.display()
-                );
+                return None;
             }
-            return None;
+
+            let finding = format!(
+                "{} has snapshots, but {} has no transaction logs. If this server has had clients, \
+                 their latest writes are missing; check dataLogDir",
+                snap_dir.display(),
+                log_dir.display()
+            );
+            // Members are restored by copying one snapshot to each, and must then elect a leader.
+            if self.record.server.is_some() {
+                warn!("{finding}");
+                return None;
+            }
+            return Some(finding);
         };
 
         Some(format!(
@@ -350,6 +406,7 @@ impl IdentityFiles {
         let record = &mut self.record;
         let before = record.clone();
         record.ensemble = facts.ensemble_id;
+        record.roster = facts.roster;
         record.left_ensemble.take_if(|_| record.ensemble.is_some());
         record.standalone_since.take_if(|_| facts.was_synchronized);
         record.conflict_at = facts.conflict_zxid.map(|zxid| zxid.0);
@@ -404,6 +461,21 @@ impl IdentityFiles {
         };
         record.store(&dirs.parents, Dir::Snap)
     }
+}
+
+/// Removes the roster from the files of a stopped server, which then waits for none of its voters.
+///
+/// # Errors
+/// If a file cannot be written.
+pub fn remove_roster(dirs: &DataDirs<impl Disk>) -> Result<(), StorageError> {
+    for (disk, dir) in copies(dirs) {
+        if let Some(mut record) = IdentityRecord::read(disk, dir)
+            && record.roster.take().is_some()
+        {
+            record.store(disk, dir)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the id for an ensemble that is restored from `tree` under `name`. Each server computes it

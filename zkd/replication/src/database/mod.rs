@@ -14,12 +14,14 @@ use std::io::ErrorKind;
 
 use zkd_proto::log;
 
-pub use self::identity_files::{IdentityFiles, IdentityRecord, restored_ensemble_id};
+pub use self::identity_files::{
+    IdentityFiles, IdentityRecord, remove_roster, restored_ensemble_id,
+};
 pub use self::set_aside::{SetAside, replace_database};
 pub use self::upkeep::{COMMIT_WAIT_MAX_MS, FILE_CHECK_INTERVAL_MS, SNAPSHOT_RETRY_MS};
 pub use self::upkeep::{SnapshotActivity, SnapshotPlan, Upkeep};
 use crate::data_state::{
-    ClientWrites, DataReason, DataReport, DataStatus, ProtectedData, StartFacts,
+    ClientWrites, DataReason, DataReport, DataStatus, ProtectedData, StartFacts, VoterRecord,
     has_no_client_changes,
 };
 use crate::ids::{Epoch, ServerId, Zxid};
@@ -89,6 +91,8 @@ pub struct Database<D: Disk> {
     pub report: DataReport,
     /// What the server must not lose to its first leader.
     pub protected: ProtectedData,
+    /// What a member knows about its earlier part in the ensemble.
+    pub voter: VoterRecord,
     /// The state for the storage thread.
     pub upkeep: Upkeep,
 }
@@ -121,6 +125,8 @@ impl<D: Disk> Database<D> {
         files.remove_spare_log_after_restore(disk);
         files.with_spare_log(disk).put_back(disk)?;
 
+        files.claim_log_dir_of_new_database(dirs)?;
+
         let stored_epoch = salvage::stored_epochs(disk).1;
         let mut findings = Vec::new();
         let (storage, mut recovered) = recover(disk, settings, aside).or_else(|error| {
@@ -141,6 +147,8 @@ impl<D: Disk> Database<D> {
             false
         });
 
+        let past = storage.past;
+        files.keep_roster_if(past.has_own_floor && !settings.trusts_damaged);
         let is_unused = findings.is_empty() && has_no_client_changes(&recovered.tree);
         let mut report = assess(
             dirs,
@@ -159,7 +167,15 @@ impl<D: Disk> Database<D> {
         if is_unused && report.reason == DataReason::Intact {
             (files.record.ensemble, report.ensemble_id) = (None, None);
         }
+        files.record.roster.take_if(|_| !is_member);
+        let voter = VoterRecord {
+            roster: files.record.roster.clone(),
+            restored_epoch: past.restored_epoch,
+            committed: past.committed.filter(|_| is_member),
+            trusts_damaged: settings.trusts_damaged,
+        };
         let mut database = Self {
+            voter,
             storage,
             recovered,
             files,
@@ -258,6 +274,7 @@ impl<D: Disk> Database<D> {
         }
         let mut facts = status.facts();
         (facts.reason, facts.ensemble_id) = (report.reason, report.ensemble_id.clone());
+        facts.roster = self.voter.roster.clone();
     }
 }
 
@@ -384,9 +401,10 @@ pub fn inspect<D: Disk>(
     source: &D,
     settings: &StartSettings,
 ) -> Result<DataReport, StorageError> {
-    let files = IdentityFiles::read(dirs, settings);
+    let mut files = IdentityFiles::read(dirs, settings);
     let source = files.with_spare_log(source);
     let data = salvage::read(&source, &settings.storage, ReadMode::LogsOnly)?;
+    files.keep_roster_if(data.has_own_floor);
     let mut report = assess(dirs, settings, &files, data.last_zxid, data.findings, false);
     report.is_fatal &= !(settings.trusts_damaged && data.has_corrupt_record);
     Ok(report)

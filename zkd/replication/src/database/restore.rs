@@ -9,7 +9,7 @@
 
 use super::identity_files::{has_file, store_restored_id};
 use super::{DataDirs, IdentityFiles, SetAside, StartSettings, discard_except};
-use crate::ids::Zxid;
+use crate::ids::{Epoch, Zxid};
 use crate::storage::disk::{read_full, write_atomically};
 use crate::storage::offline::list_snapshots;
 use crate::storage::{Dir, Disk, DiskFile, StorageError, backup, salvage, spare_log};
@@ -50,7 +50,13 @@ pub fn begin_replacing<D: Disk>(
 ) -> Result<(), StorageError> {
     settle_current_id(dirs)?;
     backup::begin_replacing(&dirs.disk, || {
-        discard_except(dirs, aside, |name| name == backup::REPLACING_MARKER_FILE)
+        // The files that are set aside stay a complete database.
+        if salvage::stored_epochs(&dirs.disk).1 > Epoch(0)
+            && !dirs.disk.is_missing(Dir::Snap, "acceptedEpoch")
+        {
+            aside.copy_file(&dirs.disk, Dir::Snap, "acceptedEpoch")?;
+        }
+        discard_except(dirs, aside, backup::outlasts_replacement)
     })
 }
 

@@ -206,6 +206,7 @@ impl Upkeep {
         server: &ZkServer,
         activity: SnapshotActivity,
     ) -> Option<SnapshotPlan<D>> {
+        record_committed(storage, server);
         if !server.can_snapshot() || self.epoch_start.is_none() {
             return None;
         }
@@ -225,6 +226,12 @@ impl Upkeep {
         }
         storage.restart_schedule();
         Some(self.plan(storage))
+    }
+
+    /// Calls for a snapshot at the next check, because a transaction log has turned out to be
+    /// corrupt. A restart then does not need that log.
+    pub fn on_corrupt_log<D: Disk>(storage: &mut Storage<D>) {
+        storage.start_log_chain();
     }
 
     /// Returns true if [`Self::set_files_aside`] must precede the batch `writes`.
@@ -256,6 +263,7 @@ impl Upkeep {
         server: &ZkServer,
         write: impl FnOnce(SnapshotPlan<D>),
     ) {
+        record_committed(storage, server);
         let last = storage.last_logged_zxid();
         let tree = server.tree().read();
         let zxid = tree.last_processed_zxid();
@@ -364,6 +372,13 @@ fn replace_deleted_files<D: Disk>(storage: &mut Storage<D>) {
     }
     if storage.lacks_floor(is_deleted) {
         refresh_floor(storage);
+    }
+}
+
+/// Records the commit of the last batch, which no further batch has carried into the sync marker.
+fn record_committed<D: Disk>(storage: &mut Storage<D>, server: &ZkServer) {
+    if let Err(error) = storage.record_committed(server.data_status().committed()) {
+        log::warn!(%error, "failed to record the last commit");
     }
 }
 

@@ -37,8 +37,9 @@ impl Election {
     }
 
     /// Returns true if a quorum is enough to decide for the current proposal. It is not while a
-    /// diverged candidate lacks some voter's agreement, while this server is excluded, or while an
-    /// empty candidate would win without a voter that has data.
+    /// diverged candidate lacks some voter's agreement, while this server is excluded, while an
+    /// empty candidate would win without a voter that has data, or while this server is the
+    /// candidate and lacks witnesses.
     pub(super) fn is_quorum_sufficient(&self) -> bool {
         let is_trusted = !self.proposal.is_diverged()
             || self.unconfirmed_voters().next().is_none()
@@ -47,6 +48,7 @@ impl Election {
             && !self.proposal.is_standing_back()
             && !self.is_excluded()
             && self.missing_voter_with_data().is_none()
+            && (self.proposal.leader != self.config.my_id || self.has_witnesses())
     }
 
     /// Returns the voters that have neither agreed to the proposal nor abstained, and so may have a

@@ -11,8 +11,9 @@
 //!
 //! While every server keeps its data, a premature decision only costs another round, because Zab's
 //! discovery phase compares epochs and histories again. Discovery cannot recognize a wiped disk or a
-//! diverged tree, so data does depend on `diverged`, `restrictions`, [`Election::may_stand_back`]
-//! and [`Election::is_leader_confirmed`]. `docs/internals/elections.md` lists all rules.
+//! diverged tree by itself, so data does depend on `diverged`, `restrictions`,
+//! [`Election::may_stand_back`] and [`Election::is_leader_confirmed`].
+//! `docs/internals/elections.md` lists all rules.
 //!
 //! These differences from Apache make elections faster and do not change the wire format:
 //! - **The wait for better votes can end early.** Apache always waits 200 ms after the first
@@ -45,6 +46,7 @@ mod test_network;
 mod tests;
 pub(crate) mod timing;
 mod viability;
+mod witnesses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -62,7 +64,7 @@ pub use self::timing::{
 };
 use crate::event::{PeerEvent, ServerState};
 use crate::ids::{Epoch, ServerId, Zxid};
-use crate::quorum::QuorumVerifier;
+use crate::quorum::{CoverageRule, MissingWitnesses, QuorumVerifier, VoterFlags};
 use crate::time::{Instant, TimerTable};
 
 /// Maximum number of non-voters that are remembered and sent the election's result. Further
@@ -214,6 +216,8 @@ struct VoterState {
     fitness: Option<VoteKind>,
     /// True if the voter stood back for another reason than its disk.
     has_fast_disk: bool,
+    /// The flags in the voter's last notification.
+    flags: VoterFlags,
 }
 
 /// Leader election state machine of one server. It persists across rounds and roles.
@@ -246,6 +250,9 @@ pub struct Election {
     /// Current interval between repeated notifications.
     interval_ms: u64,
     restrictions: Restrictions,
+    coverage_rule: CoverageRule,
+    /// The witnesses that the winner of the last round lacked, as far as this server could see.
+    missing_at_decision: Option<MissingWitnesses>,
     /// See [`Self::stand_back`].
     next_stand_back_ms: Option<u64>,
     /// True if this server's disk was keeping up when the election started.
@@ -288,6 +295,8 @@ impl Election {
             timers: TimerTable::default(),
             interval_ms: 0,
             restrictions: Restrictions::default(),
+            coverage_rule: CoverageRule::default(),
+            missing_at_decision: None,
             next_stand_back_ms: None,
             has_fast_disk: false,
             next_voters: BTreeSet::new(),
@@ -474,6 +483,7 @@ impl Election {
         self.track_fitness(from, &notification);
         let peer = self.peers.get_mut(&from).expect("looked up above");
         peer.has_notified = true;
+        peer.flags = notification.voter_flags();
         let before = peer.last.replace(LastNotification {
             received_at: now,
             notification: notification.clone(),
@@ -643,6 +653,7 @@ impl Election {
             vote.election_epoch == self.round
                 && !self.initial.is_abstention()
                 && !self.initial.is_diverged()
+                && self.has_witnesses()
         } else {
             ballots.is_leading(vote.leader)
         }
@@ -732,6 +743,7 @@ impl Election {
 
     fn notification(&self, vote: Vote) -> Notification {
         let mut notification = Notification::new(self.state, vote, self.advertised_config());
+        notification.set_voter_flags(self.coverage_rule.flags());
         if vote.is_standing_back() && self.has_fast_disk {
             notification.version |= stand_back::FAST_DISK_BIT;
         }

@@ -199,6 +199,7 @@ impl PeerCore {
             .next_view
             .take_if(|next| next.version() <= version);
         self.publish_views();
+        self.advance_and_publish_roster();
         needs_new_round
     }
 

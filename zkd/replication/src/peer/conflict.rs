@@ -78,13 +78,18 @@ impl Conflicts {
         self.tree_verdict.is_none()
     }
 
-    /// Applies [`Self::admit_tree`] to a TRUNC that would leave an empty tree. A leader without any
-    /// zxid cannot be asked for a SNAP.
+    /// Returns false for CONFLICT. Applies [`Self::admit_tree`] to a TRUNC that would leave an empty
+    /// tree, because a leader without any zxid cannot be asked for a SNAP.
     #[inline]
     pub(super) fn admit_packet(&mut self, packet: &QuorumPacket) -> bool {
-        packet.kind != packet::TRUNC
-            || packet.zxid != Zxid::ZERO
-            || self.admit_tree(&DataTree::new())
+        match packet.kind {
+            packet::CONFLICT => {
+                self.tree_verdict = Some(LeaderVerdict::Conflict);
+                false
+            }
+            packet::TRUNC if packet.zxid == Zxid::ZERO => self.admit_tree(&DataTree::new()),
+            _ => true,
+        }
     }
 
     /// Returns true for a TRUNC to the start of an epoch, which is where the history of an unused
@@ -407,7 +412,8 @@ impl PeerCore {
         };
         log::warn!(
             "staying out of the ensemble: the leader, server {leader}, lacks writes that this server \
-             has acknowledged, for example as znodes from standalone operation. {advice}"
+             has acknowledged, for example znodes from standalone operation, or writes that other \
+             servers have lost. {advice}"
         );
     }
 
@@ -486,7 +492,8 @@ impl QuorumPeer {
 fn remedy(sid: ServerId) -> String {
     format!(
         "To keep the quorum's data, stop server {sid} and run `zkd data discard` there. To keep the \
-         data of server {sid}, do that on all other servers"
+         data of server {sid}, do that on all other servers. If server {sid} then waits for them, \
+         stop it and run `zkd data keep` there"
     )
 }
 

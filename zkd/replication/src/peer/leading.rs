@@ -24,6 +24,7 @@ use super::txn_source::TxnSource;
 
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, Role};
 use crate::auth::Ids;
+use crate::data_state::has_no_client_changes;
 use crate::event::ServerState;
 use crate::ids::{LinkId, SessionId, Zxid};
 use crate::metrics::Problem;
@@ -66,8 +67,10 @@ impl Leading {
         core.drop_unlogged_view(&history);
         core.apply_tail();
 
+        let coverage_rule = core.coverage_rule(history.current_epoch);
         let config = &core.config;
         let zab_config = LeaderConfig {
+            coverage_rule,
             my_id: config.my_id.expect("a leader is a member of an ensemble"),
             tick_time_ms: config.tick_time_ms,
             init_limit: config.init_limit,
@@ -143,6 +146,7 @@ impl Leading {
             Input::LearnerPacket(link, packet) => {
                 if packet.kind == ACKEPOCH {
                     self.zab.snap_only_learners = core.servers_requiring_snap();
+                    self.zab.has_unused_tree = has_no_client_changes(&core.server.tree().read());
                 }
                 self.zab.step(now, LeaderInput::Packet(link, packet));
                 self.on_learner_messages(core);
@@ -259,6 +263,9 @@ impl Leading {
             if ready.established {
                 self.start_serving(core);
             }
+            if self.serving {
+                core.record_committed(self.zab.last_applied());
+            }
             for (session, timeout_ms) in ready.touched {
                 self.source
                     .sessions
@@ -301,6 +308,7 @@ impl Leading {
         let epoch = self.zab.epoch();
         self.source.start(core);
         core.set_next_view(None);
+        core.record_service_under(&core.config.view.clone());
         if std::mem::take(&mut core.defect) != HistoryDefect::None {
             log::warn!(
                 "this server leads although its data tree failed the digest check, because no \

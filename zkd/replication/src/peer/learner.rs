@@ -21,6 +21,7 @@ use crate::event::ServerState;
 use crate::ids::{LinkId, ServerId, SessionId, Zxid};
 use crate::pipeline::Delivery;
 use crate::planted::{self, Planted};
+use crate::quorum::View;
 use crate::record::opcode::OpCode;
 use crate::record::quorum::QuorumPacket;
 use crate::record::txn::TxnRecord;
@@ -111,6 +112,7 @@ impl LearnerRole {
         core.protect_writes_from(leader);
         let requires_snap = core.requires_snap_from(leader, history.last_zxid);
 
+        let flags = core.coverage_rule(history.current_epoch).flags();
         let config = &core.config;
         let kind = match state {
             ServerState::Observing => LearnerKind::Observer,
@@ -131,6 +133,8 @@ impl LearnerRole {
         if let Some(tail) = core.tail.take() {
             zab.resume(tail);
         }
+        zab.flags = flags;
+        zab.protected_zxid = core.protected_zxid();
         zab.diff_bytes_left = core.limits.held_diff_max;
         let tree_bytes = core.server.tree().read().approximate_data_size();
         zab.snap_bytes = tree_bytes.unsigned_abs();
@@ -243,6 +247,7 @@ impl LearnerRole {
                 if !planted::is(Planted::KeptThroughSnap) {
                     core.abort_failover("a SNAP does not show which requests were committed");
                 }
+                core.server.data_status().set_committed(None);
                 tree.set_last_processed_zxid(zxid);
                 core.server.replace_tree(*tree);
                 self.zab.step(now, LearnerInput::SnapshotLoaded(zxid));
@@ -381,7 +386,7 @@ impl LearnerRole {
     fn process_ready(&mut self, core: &mut PeerCore, ready: LearnerReady) -> Result<(), String> {
         self.apply_reconfigs(core, &ready);
         if let Some(batch_id) = ready.mark {
-            self.track_disk_mismatch_batch(&ready.write, batch_id);
+            self.track_disk_mismatch_batch(core, &ready.write, batch_id);
         }
         if let Some(heartbeat) = &mut self.heartbeat
             && !ready.committed.is_empty()
@@ -438,6 +443,11 @@ impl LearnerRole {
             self.probe_leader_features(core);
         }
 
+        // A leader could not tell the transactions of an observer master from another leader's.
+        if self.serving && self.observer_master_id.is_none() {
+            core.record_committed(self.zab.last_committed());
+        }
+
         if ready.ping || ready.up_to_date {
             core.send_and_write(self.zab.ready().send, None, address);
         }
@@ -446,8 +456,13 @@ impl LearnerRole {
     }
 
     /// Records which batch will make the disk match memory again after a TRUNC or SNAP.
-    fn track_disk_mismatch_batch(&mut self, write: &[Write], batch_id: BatchId) {
+    fn track_disk_mismatch_batch(&mut self, core: &PeerCore, write: &[Write], batch_id: BatchId) {
         for entry in write {
+            // A leader that does not check may remove committed transactions.
+            if let Write::Truncate(to) | Write::TruncateLog(to) = entry {
+                let status = core.server.data_status();
+                status.set_committed(status.committed().filter(|zxid| zxid <= to));
+            }
             match entry {
                 Write::Truncate(_) => self.disk_mismatch = Some(DiskMismatch::Truncating(batch_id)),
                 Write::TruncateLog(_) => {
@@ -494,6 +509,9 @@ impl LearnerRole {
         if self.zab.received_snapshot() {
             core.defect = HistoryDefect::None;
         }
+        let text = self.committed_newleader_text();
+        let view = text.and_then(|text| View::parse(&text).ok());
+        core.record_service_under(&view.unwrap_or_else(|| core.config.view.clone()));
         self.serving = true;
         core.start_serving(self.state, epoch, Zxid::new(epoch, 0));
     }

@@ -203,9 +203,11 @@ impl PeerCore {
         self.stand_back_if_unfit();
 
         let participation = self.conflicts.participation();
+        let coverage_rule = self.coverage_rule(history.current_epoch);
         let election = self.election.as_mut();
         let election = election.expect("only members of an ensemble look for a leader");
         election.set_oracle_grant(&self.config.view, self.has_oracle_grant);
+        election.set_coverage_rule(coverage_rule);
         election.set_next_view(self.config.next_view.as_ref());
         election.set_excluded(participation == Participation::Excluded);
 

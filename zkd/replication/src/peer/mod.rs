@@ -36,6 +36,7 @@ mod tests;
 mod transfer;
 mod txn_encoder;
 mod txn_source;
+mod voter_record;
 
 use std::sync::Arc;
 
@@ -368,6 +369,7 @@ struct PeerCore {
     lists: PeerMemberLists,
     /// Why this server, or another one, is kept out of the ensemble.
     conflicts: Conflicts,
+    past: voter_record::VoterPast,
     health: health::Health,
     /// The epoch whose leader must send a SNAP, because a DIFF or TRUNC cannot repair this server's
     /// history.
@@ -412,6 +414,7 @@ impl PeerCore {
         // A static list has no pending change.
         config.next_view.take_if(|_| config.prep.reconfig.is_none());
         Self {
+            past: voter_record::VoterPast::default(),
             health: health::Health::default(),
             config,
             server,
@@ -661,7 +664,8 @@ impl QuorumPeer {
         let election = self.core.election.as_ref().and_then(Election::poll_timeout);
         let failover = self.core.failover.map(|failover| failover.check_at);
         let leases = self.core.leases.poll_timeout();
-        [role, election, failover, leases, self.core.health.check_at]
+        let (health, wait) = (self.core.health.check_at, self.core.past.report_at);
+        [role, election, failover, leases, health, wait]
             .into_iter()
             .flatten()
             .min()
@@ -674,6 +678,7 @@ impl QuorumPeer {
         while self.collect_output() {}
         self.track_restore();
         self.track_data_state();
+        self.track_missing_witnesses();
         let core = &mut self.core;
         core.health
             .on_submitted(&core.out.batches, core.now.instant);
@@ -776,6 +781,7 @@ impl QuorumPeer {
 
     fn on_timeout(&mut self) {
         self.core.on_failover_timeout();
+        self.core.report_missing_witnesses_if_due();
         self.core.on_health_timeout(match &mut self.role {
             Role::Leading(role) => Some(&mut role.zab),
             _ => None,

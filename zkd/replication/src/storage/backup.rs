@@ -15,10 +15,10 @@
 
 use super::disk::{Dir, Disk, DiskFile};
 use super::{IDENTITY_FILE, StorageError, epoch, floor, snapshot, write_database};
-use crate::ids::Zxid;
+use crate::ids::{Epoch, Zxid};
 use crate::tree::DataTree;
 
-pub(crate) const REPLACING_MARKER_FILE: &str = "replace.incomplete";
+const REPLACING_MARKER_FILE: &str = "replace.incomplete";
 const INCOMPLETE_MARKER_FILE: &str = "copy.incomplete";
 const COMPLETE_MARKER_FILE: &str = "backup.complete";
 const RESTORED_MARKER_FILE: &str = "backup.restored";
@@ -41,13 +41,16 @@ pub enum SnapshotOnlyDirKind {
 pub fn classify<D: Disk>(disk: &D) -> Result<SnapshotOnlyDirKind, StorageError> {
     reject_incomplete(disk)?;
     let names = list(disk, Dir::Snap)?;
+    let is_backup = names.iter().any(|name| name == COMPLETE_MARKER_FILE);
+    // A restore may have kept `acceptedEpoch`.
     let is_server_file = |name: &String| {
-        [RESTORED_MARKER_FILE, epoch::CURRENT, epoch::ACCEPTED].contains(&name.as_str())
+        [RESTORED_MARKER_FILE, epoch::CURRENT].contains(&name.as_str())
+            || name == epoch::ACCEPTED && !is_backup
             || name.starts_with("synced.")
     };
     Ok(match &snapshot::list(disk)?[..] {
         _ if names.iter().any(is_server_file) => SnapshotOnlyDirKind::PartialServerData,
-        [_] if names.iter().any(|name| name == COMPLETE_MARKER_FILE) => SnapshotOnlyDirKind::Backup,
+        [_] if is_backup => SnapshotOnlyDirKind::Backup,
         // Every server writes `snapshot.0` at its first start.
         [only] if only.zxid.0 != 0 => SnapshotOnlyDirKind::Unmarked,
         _ => SnapshotOnlyDirKind::PartialServerData,
@@ -104,6 +107,14 @@ pub fn begin<D: Disk>(disk: &D) -> Result<(), StorageError> {
     Ok(())
 }
 
+/// Returns true for the files that stay in place while a restore moves the old database aside.
+///
+/// The restored ensemble then starts above `acceptedEpoch`. A server that missed the restore would
+/// otherwise have the later epoch, and undo the restore by winning an election.
+pub(crate) fn outlasts_replacement(name: &str) -> bool {
+    [REPLACING_MARKER_FILE, epoch::ACCEPTED].contains(&name)
+}
+
 /// Like [`begin`], for directories that `move_old_files` empties. The marker differs meanwhile, so
 /// that no later attempt removes an old snapshot as a leftover.
 pub(crate) fn begin_replacing<D: Disk>(
@@ -131,7 +142,8 @@ pub fn raise_epoch_above_config<D: Disk>(
 ) -> Result<(), StorageError> {
     let accepted = Zxid(version).epoch();
     let can_rise = accepted.0 < i64::from(i32::MAX - 1);
-    if can_rise && accepted > tree.last_processed_zxid().epoch() {
+    let stored = epoch::load(disk, epoch::ACCEPTED).ok().flatten();
+    if can_rise && accepted > tree.last_processed_zxid().epoch() && Some(accepted) > stored {
         epoch::store(disk, epoch::ACCEPTED, accepted)?;
     }
     Ok(())
@@ -147,6 +159,13 @@ pub fn finish<D: Disk>(
     tree: &DataTree,
     has_log_dir: bool,
 ) -> Result<String, StorageError> {
+    // A kept `acceptedEpoch` must be valid, and not before the backup's epoch.
+    let restored = tree.last_processed_zxid().epoch();
+    let is_usable = |kept: Option<Epoch>| kept.is_none_or(|kept| kept >= restored);
+    if !epoch::load(disk, epoch::ACCEPTED).is_ok_and(is_usable) {
+        epoch::store(disk, epoch::ACCEPTED, restored)?;
+    }
+
     let name = write_database(disk, tree)?;
     let marker = if has_log_dir {
         RESTORED_MARKER_FILE
@@ -177,6 +196,12 @@ pub(super) fn reject_incomplete<D: Disk>(disk: &D) -> Result<(), StorageError> {
                 .to_owned(),
         }),
     }
+}
+
+/// Returns the marker of a finished backup or restore, if the directory has one.
+pub(super) fn find_finished_marker(disk: &impl Disk) -> Option<&'static str> {
+    let mut markers = [COMPLETE_MARKER_FILE, RESTORED_MARKER_FILE].into_iter();
+    markers.find(|name| !disk.is_missing(Dir::Snap, name))
 }
 
 /// Records that a server uses the directory, so that it no longer counts as a complete backup.

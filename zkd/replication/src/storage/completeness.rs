@@ -8,6 +8,7 @@
 //! shorten histories on purpose, and other programs know neither file. The floor is then *void*,
 //! and a marker counts only where no restore explains it.
 
+use super::StorageOptions;
 use super::evidence::{Evidence, LogFile, MarkerEvidence};
 use super::floor::Floor;
 use super::integrity::IntegrityError;
@@ -25,6 +26,14 @@ pub(super) struct Assessment {
     pub defect: Option<IntegrityError>,
     /// The floor, unless it is missing or void.
     pub floor: Option<Floor>,
+    /// True if the floor applies and is not a copy. Only then did this server write the files last,
+    /// so that its roster and its last known commit still hold.
+    pub has_own_floor: bool,
+    /// True if the history comes from a backup, and so may lack writes that this server has
+    /// acknowledged. A complete copy of a server's files does not count.
+    pub is_restored: bool,
+    /// The newest transaction of the history that this server knew to be committed.
+    pub committed: Option<Zxid>,
 }
 
 /// Assesses a history that was read up to `until`, or else to its end. Adds a note for each
@@ -33,14 +42,20 @@ pub(super) fn assess(
     history: &ReplayedHistory,
     evidence: &Evidence,
     until: Option<Zxid>,
-    is_member: bool,
+    options: &StorageOptions,
     notes: &mut Vec<RecoveryNote>,
 ) -> Assessment {
+    let is_member = options.distributed;
     let floor = applicable_floor(history, evidence);
+    let has_own_floor = floor.is_some() && evidence.floor.is_some_and(|stored| !stored.is_copy);
 
-    // A directory without any snapshot was emptied, and there are separate rules for that.
+    // A member without any snapshot was emptied, and there are separate rules for that.
+    let is_emptied_standalone = !is_member && !options.initialize && !history.has_files();
     let is_end_unknown = history.truncate_at.is_some() || until == Some(history.last);
     let lost_end = match floor {
+        _ if is_emptied_standalone && until.is_none() => {
+            (evidence.floor).and_then(|stored| find_end_below(history, evidence, &stored.floor))
+        }
         _ if is_end_unknown || history.snapshot_zxid.is_none() => None,
         Some(floor) => find_lost_end(history, evidence, &floor),
         None => find_lost_end_without_floor(history, evidence, is_member, notes),
@@ -59,19 +74,50 @@ pub(super) fn assess(
     Assessment {
         defect: defect.filter(|_| !planted::is(Planted::HoleBehindEpoch)),
         floor,
+        has_own_floor,
+        is_restored: floor.is_none() && is_from_backup(history, evidence),
+        committed: last_known_commit(history).filter(|_| has_own_floor),
     }
+}
+
+/// Returns true if files without an applicable floor come from a backup: they have no
+/// `currentEpoch`, or they end before what this server's floor or a sync marker records.
+fn is_from_backup(history: &ReplayedHistory, evidence: &Evidence) -> bool {
+    let floor = evidence.floor.map(|stored| stored.floor);
+    let is_shorter = floor.is_some_and(|floor| floor.last_zxid > history.last)
+        || markers_beyond(evidence, history.last).next().is_some();
+    let is_continued = floor.is_some_and(|floor| has_later_epoch(history, evidence, &floor));
+    history.has_files() && (evidence.lacks_current_epoch || is_shorter && !is_continued)
+}
+
+/// Returns the commit in the newest sync marker, unless a SNAP has replaced that log's history.
+fn last_known_commit(history: &ReplayedHistory) -> Option<Zxid> {
+    let mut logs = history.scanned_logs.iter().rev();
+    let newest = logs.find(|log| log.records_end > 0)?;
+    let marker = newest.marker?;
+    let end = newest.last_zxid_and_offset;
+    let end = end.map_or(marker.prev_zxid, |(zxid, _)| zxid);
+    marker
+        .committed
+        .min(Some(end))
+        .filter(|_| end == history.last)
+}
+
+/// Returns true if the files have a later epoch than the floor. This server would have updated the
+/// floor, so another program or server wrote them.
+fn has_later_epoch(history: &ReplayedHistory, evidence: &Evidence, floor: &Floor) -> bool {
+    let own_epoch = floor.epochs.map(|epochs| epochs.accepted);
+    let found_epoch = evidence.accepted_epoch.max(Some(history.last.epoch()));
+    own_epoch.is_some() && found_epoch > own_epoch
 }
 
 /// Returns the floor, unless it is not about these files.
 fn applicable_floor(history: &ReplayedHistory, evidence: &Evidence) -> Option<Floor> {
     let stored = evidence.floor?;
 
-    // This server would have updated the floor, so another program or server wrote the later files.
-    let own_epoch = stored.floor.epochs.map(|epochs| epochs.accepted);
-    let found_epoch = evidence.accepted_epoch.max(Some(history.last.epoch()));
-    let has_later_epoch = own_epoch.is_some() && found_epoch > own_epoch;
     let mut later_markers = markers_beyond(evidence, stored.floor.last_zxid);
-    let is_outdated = has_later_epoch || stored.floor.is_stopped && later_markers.next().is_some();
+    let is_outdated = has_later_epoch(history, evidence, &stored.floor)
+        || stored.floor.is_stopped && later_markers.next().is_some();
 
     // The backup of a running server may have copied the logs before the floor. The files of a
     // stopped server belong together, also in a copy.
@@ -86,8 +132,7 @@ fn applicable_floor(history: &ReplayedHistory, evidence: &Evidence) -> Option<Fl
         log.is_unpadded() && found.is_some_and(|found| is_shorter_copy(found, history.last))
     });
 
-    let has_files = history.snapshot_zxid.is_some() || history.replayed > 0;
-    let is_void = is_outdated || is_restored || is_chopped || !has_files;
+    let is_void = is_outdated || is_restored || is_chopped || !history.has_files();
     (!is_void).then_some(stored.floor)
 }
 
@@ -111,6 +156,14 @@ fn find_lost_end(
         return Some(lost_end(history, found));
     }
 
+    find_end_below(history, evidence, floor)
+}
+
+fn find_end_below(
+    history: &ReplayedHistory,
+    evidence: &Evidence,
+    floor: &Floor,
+) -> Option<IntegrityError> {
     (history.last < floor.last_zxid).then(|| IntegrityError::BelowFloor {
         path: evidence.floor_path.clone(),
         last: history.last,

@@ -14,6 +14,9 @@
 //! File formats and names are left to the sibling modules. The simulator's implementation injects
 //! these faults.
 
+mod failed_reads;
+mod file_handle;
+
 use std::fmt;
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -28,6 +31,7 @@ use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 use zkd_proto::log;
 
+pub use self::failed_reads::FailedReads;
 use super::StorageError;
 
 /// One of the two `version-2` directories, which may be the same directory.
@@ -471,10 +475,15 @@ impl Disk for RealDisk {
     fn open(&self, dir: Dir, name: &str) -> io::Result<File> {
         use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
         let path = self.path(dir, name);
-        match OpenOptions::new().read(true).write(true).open(&path) {
-            Err(e) if matches!(e.kind(), PermissionDenied | ReadOnlyFilesystem) => File::open(path),
+        let opened = match OpenOptions::new().read(true).write(true).open(&path) {
+            Err(e) if matches!(e.kind(), PermissionDenied | ReadOnlyFilesystem) => {
+                File::open(&path)
+            }
             opened => opened,
-        }
+        };
+        opened.inspect_err(|error| {
+            failed_reads::record(error, || Some(Box::new(move || File::open(&path).is_ok())));
+        })
     }
 
     fn own(&self, dir: Dir, name: &str) -> io::Result<()> {
@@ -675,20 +684,28 @@ impl DiskFile for File {
 
     fn identity(&self) -> io::Result<u64> {
         let metadata = self.metadata()?;
-        // Inode numbers are reused, so mix in the creation time where the file system provides it.
-        let created_ns = metadata
-            .created()
-            .ok()
-            .and_then(|at| at.duration_since(UNIX_EPOCH).ok())
-            .map_or(0, |at| u64::try_from(at.as_nanos()).unwrap_or(0));
-        Ok(metadata.ino().rotate_left(32) ^ created_ns)
+        // Inode numbers are reused, so mix in the creation time, or else the generation number.
+        let created = metadata.created().ok();
+        let generation = match created.and_then(|at| at.duration_since(UNIX_EPOCH).ok()) {
+            Some(created) => u64::try_from(created.as_nanos()).unwrap_or(0),
+            None => file_handle::checksum(self).unwrap_or(0).into(),
+        };
+        Ok(metadata.ino().rotate_left(32) ^ generation)
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
         loop {
             match FileExt::read_at(self, into, offset) {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
-                other => return other,
+                Err(error) => {
+                    failed_reads::record(&error, || {
+                        let (file, length) = (self.try_clone().ok()?, into.len());
+                        let read = move || FileExt::read_at(&file, &mut vec![0; length], offset);
+                        Some(Box::new(move || read().is_ok()))
+                    });
+                    return Err(error);
+                }
+                read => return read,
             }
         }
     }

@@ -22,6 +22,8 @@ use crate::ids::{Epoch, Zxid};
 pub(super) const ACCEPTED: &str = "acceptedEpoch";
 /// Name of the file with the epoch of the last leader that this server has synchronized with.
 pub(super) const CURRENT: &str = "currentEpoch";
+/// Name of the file of [`super::restored`].
+pub(super) const RESTORED: &str = "restoredEpoch";
 /// Suffix of a file that is being written.
 pub(super) const TMP_SUFFIX: &str = ".tmp";
 /// Number of bytes that are read of a file. No valid epoch is longer.
@@ -182,7 +184,10 @@ pub(super) fn may_be_set<D: Disk>(disk: &D, name: &str) -> Result<bool, StorageE
 
 /// Returns true if `name` is a temporary epoch file.
 pub(super) fn is_tmp(name: &str) -> bool {
-    matches!(name.strip_suffix(TMP_SUFFIX), Some(ACCEPTED | CURRENT))
+    matches!(
+        name.strip_suffix(TMP_SUFFIX),
+        Some(ACCEPTED | CURRENT | RESTORED)
+    )
 }
 
 /// Returns the accepted and the current epoch of a server whose history ends at `last`, and writes

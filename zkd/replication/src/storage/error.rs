@@ -71,7 +71,7 @@ pub enum StorageError {
 impl StorageError {
     /// Returns true if the contents of a file keep the database from being read. A wrong permission
     /// or a failed write is not damage.
-    pub(crate) fn is_damage(&self) -> bool {
+    pub fn is_damage(&self) -> bool {
         match self {
             Self::Corrupt { .. } | Self::Gap { .. } | Self::NoSnapshot { .. } => true,
             Self::Io { action, source, .. } => {

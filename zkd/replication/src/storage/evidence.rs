@@ -4,6 +4,7 @@
 //! Invariant: the evidence is read before the history. It then claims nothing that the history
 //! lacks only because a running server has written since.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::disk::{Dir, Disk, DiskFile};
@@ -23,6 +24,8 @@ pub(super) struct Evidence {
     pub has_original_file: bool,
     /// The value of `acceptedEpoch`, if it can be read.
     pub accepted_epoch: Option<Epoch>,
+    /// True if the file `currentEpoch` does not exist.
+    pub lacks_current_epoch: bool,
     /// The current [`Disk::boot_id`].
     pub boot_id: Option<u64>,
 }
@@ -55,10 +58,11 @@ impl Evidence {
         let floor = floor::read(disk);
 
         let logs = log_format::list(disk)?;
+        let logs: BTreeSet<_> = logs.iter().map(|(_, name)| name).collect();
         let marked_logs = sync_marker::logs_with_marker(disk)?.into_iter();
         let markers: Vec<_> = marked_logs
             .filter_map(|name| {
-                let is_listed = logs.iter().any(|(_, listed)| *listed == name);
+                let is_listed = logs.contains(&name);
                 read_marker(disk, name, is_listed)
             })
             .collect();
@@ -67,7 +71,7 @@ impl Evidence {
             .iter()
             .flat_map(|stored| stored.floor.snapshot_identities);
         let in_markers = markers.iter().filter_map(|found| found.snapshot_identity);
-        let own_snapshots: Vec<u64> = in_floor.chain(in_markers).collect();
+        let own_snapshots: BTreeSet<u64> = in_floor.chain(in_markers).collect();
         let is_own_snapshot = |name: &str| {
             identity_of(disk, Dir::Snap, name).is_some_and(|found| own_snapshots.contains(&found))
         };
@@ -80,6 +84,7 @@ impl Evidence {
             markers,
             has_original_file,
             accepted_epoch,
+            lacks_current_epoch: disk.is_missing(Dir::Snap, epoch::CURRENT),
             boot_id: disk.boot_id(),
         })
     }

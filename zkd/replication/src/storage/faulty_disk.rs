@@ -244,6 +244,14 @@ impl FaultyDisk {
         state.persist_names();
     }
 
+    /// Returns an independent disk with the same files, which keep their identities.
+    #[must_use]
+    pub fn clone_with_identities(&self) -> Self {
+        Self {
+            state: Arc::new(Mutex::new(self.state.lock().clone())),
+        }
+    }
+
     /// Makes the power fail during the next fsync.
     pub fn lose_power_in_fsync(&self) {
         self.fail_after_n_fsyncs(0);

@@ -24,6 +24,11 @@ impl<D: Disk> Storage<D> {
         self.log.last
     }
 
+    /// Records in the sync marker that the history is committed up to `zxid`. This needs no fsync.
+    pub(crate) fn record_committed(&mut self, zxid: Option<Zxid>) -> Result<(), StorageError> {
+        self.log.record_committed(zxid)
+    }
+
     /// Returns the number of logs that were replayed at startup, and 0 from then on.
     pub fn take_replayed_log_count(&mut self) -> usize {
         std::mem::take(&mut self.replayed_log_count)

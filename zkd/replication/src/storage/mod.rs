@@ -39,6 +39,7 @@ mod recovery_note;
 mod repair;
 mod replay;
 mod restore;
+pub mod restored;
 pub mod salvage;
 mod schedule;
 mod snapshot;
@@ -164,6 +165,15 @@ pub struct RecoveredData {
     pub notes: Vec<RecoveryNote>,
 }
 
+/// What the floor, the sync markers and `restoredEpoch` record about a server's past.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct StoredPast {
+    /// True if this server wrote the files last, so that its roster still holds.
+    pub has_own_floor: bool,
+    pub restored_epoch: Option<Epoch>,
+    pub committed: Option<Zxid>,
+}
+
 /// Writer of one server's transaction log and epoch files.
 ///
 /// After any error, every further call fails with [`StorageError::Failed`]. After a failed fsync
@@ -177,8 +187,8 @@ pub struct Storage<D: Disk> {
     current_epoch: Epoch,
     /// The floor as it was last written, or `None` while there is none to keep up to date.
     floor: Option<Floor>,
-    /// True until a leader's snapshot has replaced a history that lacks transactions. The floor
-    /// does not rise meanwhile.
+    /// True if the history lacked transactions when it was last read, until a leader's snapshot has
+    /// replaced it. The floor does not rise meanwhile.
     is_incomplete: bool,
     /// Whether `history.trust.damaged` is set, so that an untrusted history is accepted.
     accepts_damaged_history: bool,
@@ -189,6 +199,8 @@ pub struct Storage<D: Disk> {
     replayed_log_count: usize,
     /// Bytes of the logs that startup read, including the records before the snapshot.
     replayed_log_bytes: u64,
+    /// What the files recorded about this server's past when they were opened.
+    pub(crate) past: StoredPast,
     /// True while the files are unreadable, and count as no database.
     ignores_files: bool,
     failed: bool,
@@ -232,6 +244,7 @@ impl<D: Disk> Storage<D> {
             installed_snapshot_zxid: Zxid::NONE,
             replayed_log_count: 0,
             replayed_log_bytes: 0,
+            past: StoredPast::default(),
             ignores_files: false,
             failed: false,
         }
@@ -246,7 +259,8 @@ impl<D: Disk> Storage<D> {
         last_zxid: Zxid,
         notes: Vec<RecoveryNote>,
     ) -> RecoveredData {
-        self.is_incomplete |= defect.as_ref().is_some_and(IntegrityError::is_loss);
+        self.is_incomplete =
+            last_zxid == Zxid::NONE || defect.as_ref().is_some_and(IntegrityError::is_loss);
 
         self.schedule.restart(&self.options);
         let framing = history.replayed * txn_log::RECORD_FRAMING_LEN as u64;
@@ -452,7 +466,8 @@ impl<D: Disk> Storage<D> {
 
             storage.current_epoch = epoch;
             storage.floor = storage.floor_at_end_of_log();
-            storage.store_epoch(epoch::CURRENT, epoch)
+            storage.store_epoch(epoch::CURRENT, epoch)?;
+            restored::clear(&storage.disk)
         })
     }
 

@@ -14,8 +14,8 @@ use super::floor::{self, Epochs, Floor};
 use super::integrity::IntegrityError;
 use super::replay::{self, ReadMode, ReplayedHistory};
 use super::{
-    RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions, backup, epoch, repair,
-    snapshot, sync_marker,
+    RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions, StoredPast, backup, epoch,
+    repair, restored, snapshot, sync_marker,
 };
 use crate::data_state::{DataReason, StartFacts};
 use crate::ids::{Epoch, Zxid};
@@ -34,7 +34,7 @@ pub(super) fn load<D: Disk>(
 ) -> Result<(ReplayedHistory, Assessment), StorageError> {
     let evidence = Evidence::read(disk)?;
     let history = replay::replay(disk, options, until, mode, notes)?;
-    let assessment = completeness::assess(&history, &evidence, until, options.distributed, notes);
+    let assessment = completeness::assess(&history, &evidence, until, options, notes);
     Ok((history, assessment))
 }
 
@@ -98,6 +98,9 @@ impl<D: Disk> Storage<D> {
             sync_marker::fsync_all(&disk)?;
             floor::fsync(&disk)?;
         } else {
+            if found.is_restored && options.distributed {
+                restored::record(&disk, last.epoch())?;
+            }
             // The repairs create markers, beside which a void floor would seem to apply again.
             if found.floor.is_none() || !options.force_sync {
                 floor::remove(&disk)?;
@@ -106,13 +109,13 @@ impl<D: Disk> Storage<D> {
             repair_files(
                 &disk,
                 &options,
-                &history,
+                (&history, found.committed),
                 is_overridden,
                 keep_log,
                 &mut notes,
             )?;
 
-            if history.snapshot_zxid.is_none() && history.replayed == 0 {
+            if !history.has_files() {
                 last = create_database_if_allowed(&disk, &options, &mut notes)?;
             }
         }
@@ -143,7 +146,11 @@ impl<D: Disk> Storage<D> {
         });
         let mut storage = Self::new(disk, options, last, epochs);
         storage.floor = floor;
-        storage.is_incomplete = last == Zxid::NONE;
+        storage.past = StoredPast {
+            has_own_floor: found.has_own_floor,
+            restored_epoch: restored::read(&storage.disk, epochs.current),
+            committed: found.committed,
+        };
         storage.accepts_damaged_history = trusts_damaged;
         storage.replayed_log_count = history.replayed_log_count();
         storage.replayed_log_bytes = history.scanned_logs.iter().map(|log| log.records_end).sum();
@@ -158,7 +165,7 @@ impl<D: Disk> Storage<D> {
 fn repair_files<D: Disk>(
     disk: &D,
     options: &StorageOptions,
-    history: &ReplayedHistory,
+    (history, committed): (&ReplayedHistory, Option<Zxid>),
     is_overridden: bool,
     keep_log: &mut KeepLog<'_>,
     notes: &mut Vec<RecoveryNote>,
@@ -180,7 +187,7 @@ fn repair_files<D: Disk>(
     }
 
     if options.force_sync || is_overridden {
-        repair::fsync_recovered_logs(disk, &history.scanned_logs, history.last)?;
+        repair::fsync_recovered_logs(disk, &history.scanned_logs, history.last, committed)?;
     }
     Ok(())
 }

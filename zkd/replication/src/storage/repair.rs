@@ -73,7 +73,8 @@ pub(super) fn seal_newest_marker<D: Disk>(disk: &D, scanned_logs: &[ScannedLog])
     let _ = file.and_then(|file| sealed.write(&file));
 }
 
-/// Fsyncs the recovered logs and records that in their sync markers.
+/// Fsyncs the recovered logs and records that in their sync markers. The newest marker also records
+/// that the history is `committed` up to that zxid.
 ///
 /// A killed server leaves transactions in the page cache that were never fsynced. The next start
 /// reads them and would vote with them, although a power failure could still remove them.
@@ -81,6 +82,7 @@ pub(super) fn fsync_recovered_logs<D: Disk>(
     disk: &D,
     scanned_logs: &[ScannedLog],
     last: Zxid,
+    committed: Option<Zxid>,
 ) -> Result<(), StorageError> {
     // Remove the markers of a longer history first: next to new markers, they would indicate a loss.
     let mut is_any_removed = sync_marker::remove_after(disk, last)?;
@@ -100,7 +102,15 @@ pub(super) fn fsync_recovered_logs<D: Disk>(
     while let Some(log) = logs.next() {
         let marker = make_log_durable(disk, log, prev_zxid, logs.peek().is_none())?;
         if let Some(marker) = marker {
-            sync_marker::create(disk, &log.name, marker)?;
+            let committed = committed.min(Some(marker.last_fsynced_zxid));
+            sync_marker::create(
+                disk,
+                &log.name,
+                SyncMarker {
+                    committed,
+                    ..marker
+                },
+            )?;
         }
         prev_zxid = log.last_zxid_and_offset.map(|(last, _)| last).or(prev_zxid);
     }
@@ -160,6 +170,7 @@ fn make_log_durable<D: Disk>(
         end: log.records_end,
         last_fsynced_zxid: last,
         zkd_epoch: log.marker.and_then(|marker| marker.zkd_epoch),
+        committed: None,
     }))
 }
 

@@ -26,7 +26,7 @@ use super::log_format::{LogRecord, continues_history};
 use super::snapshot::{self, LoadedSnapshot};
 use super::truncation::TruncatePoint;
 use super::txn_log::{LogEnding, LogIndex, LogReader, ScannedLog};
-use super::{RecoveryNote, StorageError, StorageOptions};
+use super::{RecoveryNote, StorageError, StorageOptions, backup};
 use crate::ids::{Epoch, Zxid};
 use crate::jute::DecodeError;
 use crate::record::txn::{TxnDigest, TxnRecord};
@@ -123,6 +123,11 @@ impl ReplayedHistory {
         }
     }
 
+    /// Returns true if a snapshot or a transaction was read.
+    pub(super) fn has_files(&self) -> bool {
+        self.snapshot_zxid.is_some() || self.replayed > 0
+    }
+
     /// Returns the number of logs that have transactions after the snapshot.
     pub(super) fn replayed_log_count(&self) -> usize {
         let ends = self
@@ -143,7 +148,9 @@ pub(super) fn replay<D: Disk>(
     notes: &mut Vec<RecoveryNote>,
 ) -> Result<ReplayedHistory, StorageError> {
     let loaded = load_snapshot(disk, until, mode, notes).and_then(|loaded| match loaded {
-        None => reject_logs_without_snapshot(disk, options).map(|()| None),
+        None => reject_logs_without_snapshot(disk, options)
+            .and_then(|()| reject_marker_without_snapshot(disk, options))
+            .map(|()| None),
         loaded => Ok(loaded),
     });
     let (loaded, damage) = match loaded {
@@ -203,7 +210,7 @@ fn load_snapshot<D: Disk>(
                 return Ok(Some((tree, None)));
             }
             Ok(None) => match snapshot::load(disk, file) {
-                Ok(loaded) => match why_snapshot_exceeds_until(&loaded, until) {
+                Ok(loaded) => match why_snapshot_is_unusable(&loaded, until) {
                     None => return Ok(Some((loaded.tree, loaded.trailers.fuzzy_until))),
                     Some(why) => why,
                 },
@@ -227,11 +234,19 @@ fn load_snapshot<D: Disk>(
     }
 }
 
-/// Returns a description if the snapshot may contain transactions after `until`.
+/// Returns a description if the snapshot ends before the zxid in its name, as an older copy does, or
+/// if it may contain transactions after `until`.
 ///
 /// A fuzzy snapshot can contain transactions after the zxid in its name. Recovering from it would
 /// bring back what a truncation must remove.
-fn why_snapshot_exceeds_until(loaded: &LoadedSnapshot, until: Option<Zxid>) -> Option<String> {
+fn why_snapshot_is_unusable(loaded: &LoadedSnapshot, until: Option<Zxid>) -> Option<String> {
+    let named = loaded.tree.last_processed_zxid();
+    if let Some(last) = loaded.trailers.last_zxid.filter(|last| *last < named) {
+        return Some(format!(
+            "its contents end at {last}, before the zxid in its name; it may be an older copy"
+        ));
+    }
+
     let zxid = loaded.trailers.fuzzy_until?;
     let until = until.filter(|until| zxid > *until)?;
     Some(format!(
@@ -256,6 +271,21 @@ fn reject_logs_without_snapshot<D: Disk>(
         });
     }
     Ok(())
+}
+
+/// Fails if a standalone server has lost the snapshot of a restore. A member votes as an empty one.
+fn reject_marker_without_snapshot<D: Disk>(
+    disk: &D,
+    options: &StorageOptions,
+) -> Result<(), StorageError> {
+    let may_be_empty = options.distributed || options.initialize || options.trust_empty_snapshot;
+    match backup::find_finished_marker(disk) {
+        Some(name) if !may_be_empty => Err(StorageError::NoSnapshot {
+            path: disk.path(Dir::Snap, name),
+            what: "a backup was restored into this directory, but there is no snapshot".to_owned(),
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// State of a replay of the transaction logs.

@@ -20,6 +20,8 @@ pub struct ReadableData {
     pub last_zxid: Zxid,
     /// True if a snapshot or a transaction log exists.
     pub has_database: bool,
+    /// True if this server wrote the files last, so that its roster still holds.
+    pub has_own_floor: bool,
     /// True if reading met a corrupt record.
     pub has_corrupt_record: bool,
     /// True if the tree may also lack transactions before `last_zxid`.
@@ -97,6 +99,7 @@ pub fn read<D: Disk>(
         tree: history.tree,
         last_zxid: history.last,
         has_database,
+        has_own_floor: found.has_own_floor,
         has_corrupt_record,
         may_lack_earlier_txns,
         findings,
@@ -181,7 +184,6 @@ impl<D: Disk> Storage<D> {
         let (accepted, current) = stored_epochs(&disk);
         let mut storage = Self::new(disk, options, Zxid::NONE, Epochs { accepted, current });
         storage.ignores_files = true;
-        storage.is_incomplete = true;
         let recovered =
             storage.finish_recovery(ReplayedHistory::empty(), None, Zxid::NONE, Vec::new());
         (storage, recovered)

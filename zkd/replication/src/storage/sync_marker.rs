@@ -30,11 +30,13 @@
 //!  8 bytes   i64 Adler-32 of the trailer
 //! ```
 //!
-//! The last part is absent until the log has a digest that zkd is known to have computed.
+//! Two optional values follow. Each is absent or zeroed until it is known.
 //!
 //! ```text
 //!  8 bytes   i64 newest epoch in this log whose leader was zkd
 //!  8 bytes   i64 Adler-32 of the epoch
+//!  8 bytes   i64 zxid of the last fsynced transaction that a member knew to be committed
+//!  8 bytes   i64 Adler-32 of the zxid
 //! ```
 //!
 //! Programs that do not know markers also change logs. A log without a marker is classified by its
@@ -43,6 +45,7 @@
 //! before the marker. Apache ZooKeeper has no counterpart, and ignores these files because it only
 //! reads `log.*` and `snapshot.*`.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use super::StorageError;
@@ -59,7 +62,10 @@ const MAGIC: [u8; 8] = *b"ZKDS\0\0\0\x01";
 const MARKER_LEN: usize = MAGIC.len() + 6 * 8 + 8;
 const TRAILER_LEN: usize = 3 * 8;
 const ZKD_EPOCH_OFFSET: usize = MARKER_LEN + TRAILER_LEN;
-const ZKD_EPOCH_LEN: usize = 2 * 8;
+/// Length of an optional value with its checksum.
+const OPTIONAL_LEN: usize = 2 * 8;
+const COMMITTED_OFFSET: usize = ZKD_EPOCH_OFFSET + OPTIONAL_LEN;
+const FILE_LEN: usize = COMMITTED_OFFSET + OPTIONAL_LEN;
 
 /// Contents of one log's sync marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,6 +85,31 @@ pub(super) struct SyncMarker {
     pub last_fsynced_zxid: Zxid,
     /// Newest epoch in the log whose digests are known to have been computed by zkd.
     pub zkd_epoch: Option<Epoch>,
+    /// The newest transaction up to `last_fsynced_zxid` that was known to be committed.
+    pub committed: Option<Zxid>,
+}
+
+/// An open marker file, with the trailer that every update repeats.
+#[derive(Debug)]
+pub(super) struct MarkerFile<F> {
+    pub file: F,
+    trailer: [u8; TRAILER_LEN],
+}
+
+impl<F: DiskFile> MarkerFile<F> {
+    /// Replaces the whole marker with one write, and without an fsync.
+    pub(super) fn write(&self, marker: SyncMarker) -> io::Result<()> {
+        let mut bytes = [0; FILE_LEN];
+        bytes[..MARKER_LEN].copy_from_slice(&marker.to_bytes());
+        bytes[MARKER_LEN..ZKD_EPOCH_OFFSET].copy_from_slice(&self.trailer);
+        if let Some(epoch) = marker.zkd_epoch {
+            bytes[ZKD_EPOCH_OFFSET..COMMITTED_OFFSET].copy_from_slice(&encode_optional(epoch.0));
+        }
+        if let Some(zxid) = marker.committed {
+            bytes[COMMITTED_OFFSET..].copy_from_slice(&encode_optional(zxid.0));
+        }
+        self.file.write_at(0, &bytes)
+    }
 }
 
 impl SyncMarker {
@@ -92,6 +123,7 @@ impl SyncMarker {
             end: FileHeader::LEN as u64,
             last_fsynced_zxid: prev_zxid,
             zkd_epoch: None,
+            committed: None,
         })
     }
 
@@ -114,9 +146,7 @@ impl SyncMarker {
         bytes
     }
 
-    fn from_bytes(bytes: &[u8; ZKD_EPOCH_OFFSET + ZKD_EPOCH_LEN]) -> Option<Self> {
-        let rest = &bytes[ZKD_EPOCH_OFFSET..];
-        let zkd_epoch = Epoch(i64::from_be_bytes(*rest.first_chunk()?));
+    fn from_bytes(bytes: &[u8; FILE_LEN]) -> Option<Self> {
         let field = |at: usize| {
             let at = MAGIC.len() + at * 8;
             u64::from_be_bytes(bytes[at..at + 8].try_into().expect("the slice has 8 bytes"))
@@ -129,20 +159,14 @@ impl SyncMarker {
             last_record_offset: field(3),
             end: field(4),
             last_fsynced_zxid: Zxid(field(5).cast_signed()),
-            zkd_epoch: (encode_epoch(zkd_epoch) == rest).then_some(zkd_epoch),
+            zkd_epoch: decode_optional(&bytes[ZKD_EPOCH_OFFSET..]).map(Epoch),
+            committed: decode_optional(&bytes[COMMITTED_OFFSET..]).map(Zxid),
         })
     }
 
-    /// Writes the marker without an fsync.
+    /// Writes the fields before the trailer, without an fsync.
     pub(super) fn write(self, into: &impl DiskFile) -> io::Result<()> {
         into.write_at(0, &self.to_bytes())
-    }
-
-    /// Writes `zkd_epoch`, which rarely changes and is not part of [`Self::write`].
-    pub(super) fn write_zkd_epoch(self, into: &impl DiskFile) -> io::Result<()> {
-        self.zkd_epoch.map_or(Ok(()), |epoch| {
-            into.write_at(ZKD_EPOCH_OFFSET as u64, &encode_epoch(epoch))
-        })
     }
 
     /// Returns true if this marker describes `log`: it is the same file, or a copy that contains
@@ -165,10 +189,19 @@ impl SyncMarker {
     }
 }
 
-fn encode_epoch(epoch: Epoch) -> Vec<u8> {
-    let bytes = epoch.0.to_be_bytes();
-    let sum = u64::from(simd_adler32::adler32(&&bytes[..]));
-    [bytes, sum.to_be_bytes()].concat()
+fn encode_optional(value: i64) -> [u8; OPTIONAL_LEN] {
+    let value = value.to_be_bytes();
+    let sum = u64::from(simd_adler32::adler32(&&value[..]));
+    let mut bytes = [0; OPTIONAL_LEN];
+    bytes[..8].copy_from_slice(&value);
+    bytes[8..].copy_from_slice(&sum.to_be_bytes());
+    bytes
+}
+
+/// Returns the value at the start of `bytes`, if its checksum is right.
+fn decode_optional(bytes: &[u8]) -> Option<i64> {
+    let value = i64::from_be_bytes(*bytes.first_chunk()?);
+    bytes.starts_with(&encode_optional(value)).then_some(value)
 }
 
 /// Identities ([`DiskFile::identity`]) of a marker file and of the newest snapshot when the marker
@@ -240,8 +273,9 @@ pub(super) fn logs_with_marker<D: Disk>(disk: &D) -> Result<Vec<String>, Storage
 /// Returns the names of the logs that are missing although their marker exists, in ascending order.
 pub(super) fn missing_logs<D: Disk>(disk: &D) -> Result<Vec<String>, StorageError> {
     let logs = log_format::list(disk)?;
+    let logs: BTreeSet<_> = logs.iter().map(|(_, name)| name).collect();
     let mut marked = logs_with_marker(disk)?;
-    marked.retain(|marked| logs.iter().all(|(_, log)| log != marked));
+    marked.retain(|marked| !logs.contains(marked));
     Ok(marked)
 }
 
@@ -276,7 +310,7 @@ pub(super) fn create<D: Disk>(
     log: &str,
     marker: SyncMarker,
 ) -> Result<D::File, StorageError> {
-    let file = create_unsynced(disk, log, marker)?;
+    let MarkerFile { file, .. } = create_unsynced(disk, log, marker)?;
     file.sync()
         .map_err(|e| StorageError::io("fsync", &disk.path(Dir::Log, &marker_name(log)), e))?;
     Ok(file)
@@ -287,20 +321,18 @@ pub(super) fn create_unsynced<D: Disk>(
     disk: &D,
     log: &str,
     marker: SyncMarker,
-) -> Result<D::File, StorageError> {
+) -> Result<MarkerFile<D::File>, StorageError> {
     let name = marker_name(log);
     let failed = |what, e| StorageError::io(what, &disk.path(Dir::Log, &name), e);
     let file = (disk.create(Dir::Log, &name)).map_err(|e| failed("create", e))?;
-    let mut bytes = marker.to_bytes().to_vec();
     // A marker without a trailer is still valid, so a failed snapshot volume does not stop the log.
-    bytes.extend(
-        FileIdentityTrailer::for_marker(disk, &file)
-            .iter()
-            .flat_map(FileIdentityTrailer::to_bytes),
-    );
-    file.write_at(0, &bytes)
-        .and_then(|()| marker.write_zkd_epoch(&file))
-        .map_err(|e| failed("write", e))?;
+    let mut trailer = [0; TRAILER_LEN];
+    if let Some(identities) = FileIdentityTrailer::for_marker(disk, &file) {
+        trailer.copy_from_slice(&identities.to_bytes());
+    }
+
+    let file = MarkerFile { file, trailer };
+    file.write(marker).map_err(|e| failed("write", e))?;
     Ok(file)
 }
 
@@ -319,7 +351,7 @@ pub(super) fn remove<D: Disk>(disk: &D, log: &str) -> Result<bool, StorageError>
 /// missing or damaged.
 pub(super) fn read<D: Disk>(disk: &D, log: &str) -> Result<Option<SyncMarker>, StorageError> {
     let name = marker_name(log);
-    let mut bytes = [0; ZKD_EPOCH_OFFSET + ZKD_EPOCH_LEN];
+    let mut bytes = [0; FILE_LEN];
     let opened = disk.open(Dir::Log, &name);
     match opened.and_then(|file| read_full(&file, 0, &mut bytes)) {
         Ok(_) => Ok(SyncMarker::from_bytes(&bytes)),

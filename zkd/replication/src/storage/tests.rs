@@ -16,6 +16,7 @@ mod spare_log;
 mod sync_markers;
 mod tail_classification;
 mod truncation;
+mod voter_past;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

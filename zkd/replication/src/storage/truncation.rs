@@ -135,6 +135,9 @@ fn write_truncated_marker<D: Disk>(
         end: point.offset,
         last_fsynced_zxid: last,
         zkd_epoch: old_marker.and_then(|marker| marker.zkd_epoch),
+        committed: old_marker
+            .and_then(|marker| marker.committed)
+            .min(Some(last)),
     };
     sync_marker::create(disk, &point.name, marker).map(drop)
 }

@@ -57,7 +57,7 @@ use super::corruption;
 use super::disk::{Dir, Disk, DiskFile};
 use super::log_format::BATCH_MAX;
 pub(super) use super::log_format::{RECORD_FRAMING_LEN, encode_record, file_name, list};
-use super::sync_marker::{self, SyncMarker};
+use super::sync_marker::{self, MarkerFile, SyncMarker};
 use crate::ids::{Epoch, Zxid};
 use crate::jute::Record;
 use crate::record::persistence::FileHeader;
@@ -117,6 +117,8 @@ pub(super) struct LogWriter<D: Disk> {
     pub(super) is_digest_from_zkd: bool,
     /// Newest epoch in `batch` whose digests zkd computed.
     batch_zkd_epoch: Option<Epoch>,
+    /// The newest transaction that is known to be committed, for the next update of the marker.
+    pub(super) committed: Option<Zxid>,
 }
 
 #[derive(Debug)]
@@ -125,7 +127,7 @@ struct OpenLog<F> {
     path: PathBuf,
     index: IndexCursor,
     /// The sync marker's file and contents; `None` if `forceSync` is off.
-    marker: Option<(F, SyncMarker)>,
+    marker: Option<(MarkerFile<F>, SyncMarker)>,
     /// True until the first fsync.
     is_new: bool,
     /// Offset after the last written record.
@@ -152,6 +154,7 @@ impl<D: Disk> LogWriter<D> {
             index: LogIndex::default(),
             is_digest_from_zkd: true,
             batch_zkd_epoch: None,
+            committed: None,
         }
     }
 
@@ -214,12 +217,16 @@ impl<D: Disk> LogWriter<D> {
 
         if self.force_sync {
             log.fsync(&self.disk)?;
-            log.record_zkd_epoch(self.batch_zkd_epoch.take())?;
-            log.update_marker(
-                batch_start,
-                batch_start + self.last_record_offset as u64,
-                self.last,
-            )?;
+            let (end, zkd_epoch) = (log.position, self.batch_zkd_epoch.take());
+            log.update_marker(|old| SyncMarker {
+                last_batch_offset: batch_start,
+                last_record_offset: batch_start + self.last_record_offset as u64,
+                end,
+                last_fsynced_zxid: self.last,
+                zkd_epoch: zkd_epoch.max(old.zkd_epoch),
+                committed: self.committed.min(Some(self.last)),
+                ..old
+            })?;
         }
         Ok(())
     }
@@ -231,18 +238,22 @@ impl<D: Disk> LogWriter<D> {
         let Some(log) = &mut self.file else {
             return Ok(());
         };
-        let Some((
-            _,
-            SyncMarker {
-                last_record_offset: record,
-                last_fsynced_zxid: last,
-                ..
-            },
-        )) = log.marker
-        else {
+        log.update_marker(|old| SyncMarker {
+            last_batch_offset: old.end,
+            ..old
+        })
+    }
+
+    /// Records a commit that has arrived since the last fsync in the sync marker.
+    pub(super) fn record_committed(&mut self, zxid: Option<Zxid>) -> Result<(), StorageError> {
+        self.committed = zxid;
+        let Some(log) = &mut self.file else {
             return Ok(());
         };
-        log.update_marker(log.position, record, last)
+        log.update_marker(|old| SyncMarker {
+            committed: zxid.min(Some(old.last_fsynced_zxid)),
+            ..old
+        })
     }
 
     /// Returns the number of bytes written to the current file.
@@ -287,8 +298,9 @@ impl<D: Disk> LogWriter<D> {
         log.write(&FileHeader::log().to_vec(), self.prealloc_bytes)?;
 
         if self.force_sync {
-            let marker = SyncMarker::for_new_log(&log.file, self.last)
+            let mut marker = SyncMarker::for_new_log(&log.file, self.last)
                 .map_err(|e| StorageError::io("stat", &log.path, e))?;
+            marker.committed = self.committed.min(Some(self.last));
             let file = sync_marker::create_unsynced(&self.disk, &name, marker)?;
             log.marker = Some((file, marker));
         } else {
@@ -352,48 +364,27 @@ impl<F: DiskFile> OpenLog<F> {
     /// Makes the file durable and, the first time, also its name and its sync marker.
     fn fsync(&mut self, disk: &impl Disk<File = F>) -> Result<(), StorageError> {
         match (&self.marker, std::mem::take(&mut self.is_new)) {
-            (Some((marker, _)), true) => disk.sync_with_dir(Dir::Log, &[&self.file, marker]),
+            (Some((marker, _)), true) => disk.sync_with_dir(Dir::Log, &[&self.file, &marker.file]),
             _ => self.file.sync(),
         }
         .map_err(|e| StorageError::io("fsync", &self.path, e))
     }
 
-    /// Records in the sync marker that everything written is fsynced. The last batch starts at
-    /// `batch_start`, and its last transaction, `last`, at `record_start`.
+    /// Writes the sync marker that `change` returns, if it differs from the current one.
     fn update_marker(
         &mut self,
-        batch_start: u64,
-        record_start: u64,
-        last: Zxid,
+        change: impl FnOnce(SyncMarker) -> SyncMarker,
     ) -> Result<(), StorageError> {
         let Some((file, marker)) = &mut self.marker else {
             return Ok(());
         };
-        *marker = SyncMarker {
-            last_batch_offset: batch_start,
-            last_record_offset: record_start,
-            end: self.position,
-            last_fsynced_zxid: last,
-            ..*marker
-        };
-        marker
-            .write(file)
-            .map_err(|e| StorageError::io("update the sync marker of", &self.path, e))
-    }
-
-    /// Records in the sync marker that zkd computed the digests of `epoch`.
-    fn record_zkd_epoch(&mut self, epoch: Option<Epoch>) -> Result<(), StorageError> {
-        let Some((file, marker)) = self
-            .marker
-            .as_mut()
-            .filter(|(_, old)| epoch > old.zkd_epoch)
-        else {
-            return Ok(());
-        };
-        marker.zkd_epoch = epoch;
-        marker
-            .write_zkd_epoch(file)
-            .map_err(|e| StorageError::io("update the sync marker of", &self.path, e))
+        let changed = change(*marker);
+        if changed != *marker {
+            file.write(changed)
+                .map_err(|e| StorageError::io("update the sync marker of", &self.path, e))?;
+            *marker = changed;
+        }
+        Ok(())
     }
 
     /// Writes zeros ahead of the last record.

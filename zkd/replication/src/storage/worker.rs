@@ -41,6 +41,11 @@ pub trait Host<D: Disk> {
         Epoch::NONE
     }
 
+    /// Returns the newest transaction that a member knows to be committed.
+    fn committed_zxid(&self) -> Option<Zxid> {
+        None
+    }
+
     /// Delivers a completion to the peer. Completions arrive in the order of their batches.
     fn deliver_completion(&mut self, completion: Completion);
 
@@ -281,6 +286,7 @@ impl<D: Disk> Worker<D> {
     }
 
     fn fsync(&mut self, host: &mut impl Host<D>) -> Result<(), StorageError> {
+        self.storage.log.committed = host.committed_zxid();
         host.fsync(&mut self.storage, std::mem::take(&mut self.unsynced_txns))
     }
 }

@@ -11,6 +11,8 @@
 //!   this epoch, possibly from another leader, and counting it twice could give one epoch two
 //!   leaders.
 //! - An ACKEPOCH with zxid -1 is not counted, because its sender has lost data.
+//! - An ACKEPOCH counts only while its connection is open. Its sender may otherwise have lost the
+//!   promise with its disk.
 //!
 //! This module only counts; the leader sends and writes. Apache counterparts:
 //! `Leader.getEpochToPropose`, `Leader.waitForEpochAck`, `StateSummary`.
@@ -90,6 +92,16 @@ impl Discovery {
         AckEpochVerdict::Accepted
     }
 
+    /// Stops counting the ACKEPOCH of `sid`, whose connection has closed.
+    pub(super) fn forget_ack(&mut self, sid: ServerId) {
+        self.acks.remove(sid);
+    }
+
+    /// Returns true if an ACKEPOCH of `sid` counts.
+    pub(super) fn has_ack(&self, sid: ServerId) -> bool {
+        self.acks.servers().contains(&sid)
+    }
+
     /// Returns true if `sid` has sent an ACKEPOCH that counts, or could count in another epoch.
     pub(super) fn has_responded(&self, sid: ServerId) -> bool {
         self.responders.contains(&sid)
@@ -97,7 +109,7 @@ impl Discovery {
 
     /// Returns true if the leader `me` and the voters that have accepted the epoch form a quorum.
     pub(super) fn has_quorum(&self, verifier: &QuorumVerifier, me: ServerId) -> bool {
-        verifier.is_quorum(|sid| sid == me || self.acks.servers().contains(&sid))
+        verifier.is_quorum(|sid| sid == me || self.has_ack(sid))
     }
 }
 

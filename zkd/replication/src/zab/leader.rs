@@ -15,8 +15,8 @@
 //!
 //! `learner_handler` handles the packets of each connection. The leader never decodes a
 //! transaction, and the caller tracks the sessions. `impl Leader` continues in `admission`,
-//! `heartbeat`, `heartbeat_link`, `leader_sync`, `quorum_check` and `transition`. Apache
-//! counterpart: `Leader`.
+//! `heartbeat`, `heartbeat_link`, `leader_sync`, `quorum_check`, `transition` and `witnesses`.
+//! Apache counterpart: `Leader`.
 
 mod timers;
 
@@ -38,7 +38,7 @@ use super::{
 };
 use crate::event::PeerEvent;
 use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
-use crate::quorum::{AckSet, QuorumVerifier, View};
+use crate::quorum::{AckSet, Coverage, CoverageRule, QuorumVerifier, View};
 use crate::record::quorum::QuorumPacket;
 use crate::time::{Instant, TimerTable};
 
@@ -67,6 +67,8 @@ pub struct LeaderConfig {
     /// Numbers of concurrent synchronizations at which observers are rejected: first for DIFF and
     /// TRUNC, then for SNAP.
     pub observer_syncs_max: [usize; 2],
+    /// Which quorums are sure to have every acknowledged write.
+    pub coverage_rule: CoverageRule,
 }
 
 /// Input of [`Leader::step`].
@@ -209,6 +211,12 @@ pub struct Leader {
     pub(crate) unreachable_learners: Vec<ServerId>,
     /// The learners that get a SNAP, whatever their last zxid is.
     pub(crate) snap_only_learners: BTreeSet<ServerId>,
+    /// True if no client has changed this leader's tree, which then conflicts with no other.
+    pub(crate) has_unused_tree: bool,
+    /// The voters that have been sent LEADERINFO.
+    pub(super) voters_sent_epoch: BTreeSet<ServerId>,
+    /// The voters at the election that have not been sent this leader's history.
+    pub(super) unsynchronized_voters: BTreeSet<ServerId>,
     /// When the next half tick is due. A timer that fires much later shows that this process was
     /// stalled.
     half_tick_at: Instant,
@@ -260,6 +268,9 @@ impl Leader {
             grace: LeaseGrace::NoEarlyElection,
             unreachable_learners: Vec::new(),
             snap_only_learners: BTreeSet::new(),
+            has_unused_tree: false,
+            voters_sent_epoch: BTreeSet::new(),
+            unsynchronized_voters: config.view.verifier().voters().clone(),
             half_tick_at: now,
             next_half_tick_checks_quorum: false,
             planned_step_down: None,
@@ -639,7 +650,16 @@ impl Leader {
     /// A voter that has responded does not count in this epoch if it is ahead of this server or had
     /// already accepted the epoch. It would count after another election.
     pub(crate) fn has_spare_quorum(&self, is_waiting: impl Fn(ServerId) -> bool) -> bool {
-        let is_spare = |sid| sid == self.config.my_id || !self.is_present(sid) && is_waiting(sid);
+        let is_spare = |sid| {
+            sid == self.config.my_id
+                || self.is_held(sid)
+                || !self.is_present(sid) && is_waiting(sid)
+        };
+        if let Some(missing) = self.missing_witnesses() {
+            let could_count = |sid: &ServerId| self.discovery.has_responded(*sid) || is_spare(*sid);
+            return missing.absent.iter().any(could_count);
+        }
+
         match self.phase {
             LeaderPhase::AwaitingAckEpoch if self.is_epoch_stored => self
                 .rule
@@ -664,7 +684,10 @@ impl Leader {
     /// form a quorum. With fewer, the epoch might not exceed one that is already established.
     pub(super) fn try_propose_epoch(&mut self) {
         let is_present = |sid| self.is_present(sid);
-        if self.phase != LeaderPhase::AwaitingInfo || !self.rule.is_quorum(is_present) {
+        if self.phase != LeaderPhase::AwaitingInfo
+            || !self.rule.is_quorum(is_present)
+            || self.missing_witnesses().is_some()
+        {
             return;
         }
 
@@ -684,15 +707,18 @@ impl Leader {
         for (&id, link) in &mut self.links {
             if link.phase == LinkPhase::AwaitingEpoch {
                 link.phase = LinkPhase::AckEpoch;
+                let voter = Some(link.sid).filter(|sid| self.rule.is_voter(*sid));
+                self.voters_sent_epoch.extend(voter);
                 let packet = Outgoing::Packet(wire::leader_info(epoch));
                 self.out.send_after_write.push((id, packet));
             }
         }
     }
 
-    /// Returns true if `sid` is this server, or a participant that has sent FOLLOWERINFO.
-    fn is_present(&self, sid: ServerId) -> bool {
-        self.is_leader_or_follower(sid, |link| link.phase > LinkPhase::Info)
+    /// Returns true if `sid` is this server, or a participant that has sent FOLLOWERINFO and is not
+    /// held back.
+    pub(super) fn is_present(&self, sid: ServerId) -> bool {
+        self.is_leader_or_follower(sid, |link| link.phase > LinkPhase::Info && !link.is_held)
     }
 
     /// Processes all batches up to `batch_id`, which are now durable. The leader's own
@@ -738,6 +764,15 @@ impl Leader {
             || !self.discovery.has_quorum(&self.rule, me)
         {
             return;
+        }
+        match self.coverage() {
+            Coverage::Covered => {}
+            Coverage::Survivor => self.out.warnings.push(
+                "leading with voters that are empty or restored, because no voter is left to wait \
+                 for. Writes that only they had are lost; check their volumes"
+                    .to_owned(),
+            ),
+            Coverage::Missing(_) => return,
         }
 
         let epoch = self.epoch();
@@ -793,6 +828,7 @@ impl Leader {
             self.send_up_to_date(id);
         }
         self.activate_inherited_view();
+        self.check_quorum_for_held_voters();
     }
 
     /// Records that `sid` has durably logged everything up to `zxid`, and commits, in zxid order,

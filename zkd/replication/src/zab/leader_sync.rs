@@ -26,6 +26,9 @@ impl Leader {
     /// Starts the synchronization of a learner (TLA+ `LeaderSyncFollower`), or first checks in the
     /// background whether the transaction log can save a SNAP.
     pub(super) fn start_learner_sync(&mut self, link: LinkId) {
+        if self.reject_if_commit_is_missing(link) {
+            return;
+        }
         let Some(learner) = self.links.get(&link) else {
             return;
         };
@@ -286,6 +289,7 @@ impl Leader {
         let sid = link.sid;
         let kind = link.kind;
         let peer_last = link.last_zxid;
+        self.unsynchronized_voters.remove(&sid);
 
         let committed = &self.writes.history().committed;
         if is_outside_leader_history(peer_last, committed) {

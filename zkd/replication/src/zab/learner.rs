@@ -23,6 +23,7 @@ use super::{BatchId, History, LearnerReady, Proposal, UnappliedTail, Write, wire
 use crate::error::ExitStatus;
 use crate::event::{PeerEvent, SyncMode};
 use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
+use crate::quorum::VoterFlags;
 use crate::record::data::Id;
 use crate::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
 use crate::time::Instant;
@@ -158,6 +159,11 @@ pub struct Learner {
     pub(super) requires_snap: bool,
     /// True if a SNAP costs less than a TRUNC that rebuilds the tree from this server's files.
     pub(crate) prefers_snap_to_reload: bool,
+    /// What this server announces about its past.
+    pub(crate) flags: VoterFlags,
+    /// The newest transaction of the history that is known to be committed. A zkd leader that lacks
+    /// it sends CONFLICT.
+    pub(crate) protected_zxid: Option<Zxid>,
     /// True if the role ended in order to reconnect to the same leader for a SNAP.
     should_reconnect: bool,
     /// See [`Self::set_holds_clients`].
@@ -214,6 +220,8 @@ impl Learner {
             force_snap_epoch: None,
             requires_snap: false,
             prefers_snap_to_reload: false,
+            flags: VoterFlags::default(),
+            protected_zxid: None,
             should_reconnect: false,
             holds_clients: false,
             oversized_diff: None,
@@ -581,9 +589,8 @@ impl Learner {
         };
         let accepted = self.writes.history().accepted_epoch;
         let (sid, version) = (self.config.my_id, self.config.config_version);
-        self.out
-            .send
-            .push(wire::learner_info(kind, accepted, sid, version));
+        let info = wire::learner_info_with_flags(kind, accepted, sid, version, self.flags);
+        self.out.send.push(info);
         self.state = LearnerState::AwaitingLeaderInfo;
         self.reset_deadline();
     }
@@ -661,10 +668,14 @@ impl Learner {
         }
 
         self.epoch = epoch;
-        let is_rejoining = self.holds_clients || !self.writes.unapplied().is_empty();
+        // The leader of an older epoch may never have been established, and so may lack anything.
+        let committed = self.protected_zxid.filter(|_| epoch >= accepted);
+        let is_rejoining =
+            self.holds_clients || !self.writes.unapplied().is_empty() || committed.is_some();
         let rejoin_state = is_rejoining.then(|| wire::RejoinState {
             applied: self.last_applied(),
             holds_clients: self.holds_clients,
+            committed,
         });
 
         if epoch > accepted {

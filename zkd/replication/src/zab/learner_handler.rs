@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use crate::ids::{Epoch, LinkId, ServerId, Zxid};
+use crate::quorum::VoterFlags;
 use crate::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
 use crate::time::Instant;
 
@@ -26,6 +27,8 @@ pub(super) enum LinkPhase {
     AwaitingEpoch,
     /// LEADERINFO was sent; waiting for ACKEPOCH.
     AckEpoch,
+    /// CONFLICT was sent; waiting for the learner to close the connection.
+    InConflict,
     /// ACKEPOCH has arrived; waiting for a quorum of them, for a read of the transaction log, or
     /// for a snapshot to be sent.
     AwaitingSync,
@@ -56,6 +59,12 @@ pub(super) struct LearnerLink {
     pub(super) last_zxid: Zxid,
     /// Where the learner's tree ended at ACKEPOCH, if its log went further. Only zkd reports this.
     pub(super) applied_zxid: Option<Zxid>,
+    /// The newest transaction that the learner knew to be committed at ACKEPOCH.
+    pub(super) committed_zxid: Option<Zxid>,
+    /// What the learner has shown about its past.
+    pub(super) flags: VoterFlags,
+    /// True while a blank voter's LEADERINFO waits for a quorum check.
+    pub(super) is_held: bool,
     /// True if the learner holds client connections, which a SNAP would close.
     pub(super) holds_clients: bool,
     /// True if the learner may get a DIFF that costs more than a SNAP, for the sake of its clients.
@@ -103,6 +112,7 @@ struct ServerIdClaim {
     sid: ServerId,
     kind: LearnerKind,
     accepted: Epoch,
+    flags: VoterFlags,
     /// The PING sent to the existing connection with this id when the claim arrived.
     ping_to_current_holder: PingId,
 }
@@ -198,6 +208,9 @@ impl Leader {
             assumed_alive_until: self.now + self.init_limit_ms() + self.sync_limit_ms(),
             last_zxid: Zxid::NONE,
             applied_zxid: None,
+            committed_zxid: None,
+            flags: VoterFlags::default(),
+            is_held: false,
             holds_clients: false,
             allows_oversized_diff: false,
             heartbeat_at: self.now,
@@ -227,6 +240,7 @@ impl Leader {
             owner.heartbeat = None;
         } else if let Some(gone) = self.links.remove(&id) {
             self.out.close.extend(gone.heartbeat_link());
+            self.discovery.forget_ack(gone.sid);
             if gone.phase >= LinkPhase::Synced && self.rule.is_voter(gone.sid) {
                 self.departed_followers.insert(gone.sid, self.newest_ping);
             }
@@ -332,6 +346,7 @@ impl Leader {
             sid,
             kind,
             accepted,
+            flags: info.flags,
             ping_to_current_holder: PingId::default(),
         };
         if let Some(&serving) = self.link_ids(serves).first() {
@@ -398,6 +413,7 @@ impl Leader {
         };
         link.sid = sid;
         link.kind = kind;
+        link.flags = claim.flags;
         link.phase = LinkPhase::AwaitingEpoch;
         link.silence_deadline = None;
 
@@ -409,6 +425,9 @@ impl Leader {
         let is_voter = kind == Participant && self.rule.is_voter(sid);
         if self.phase != LeaderPhase::AwaitingInfo && is_voter && accepted > self.epoch() {
             self.on_voter_with_later_epoch(id, sid, accepted);
+            return;
+        }
+        if is_voter && self.hold_if_blank_and_late(id, accepted) {
             return;
         }
 
@@ -444,9 +463,15 @@ impl Leader {
             "acceptedEpoch is durable before LEADERINFO"
         );
         let limit = self.init_limit_ms();
+        let alive_until = self.now + limit + self.sync_limit_ms();
         if let Some(link) = self.links.get_mut(&id) {
             link.phase = LinkPhase::AckEpoch;
             link.silence_deadline = Some(self.now + limit);
+            if std::mem::take(&mut link.is_held) {
+                link.assumed_alive_until = alive_until;
+            }
+            let voter = Some(link.sid).filter(|sid| self.rule.is_voter(*sid));
+            self.voters_sent_epoch.extend(voter);
         }
         self.send(id, wire::leader_info(self.epoch()));
     }
@@ -465,7 +490,9 @@ impl Leader {
         if let Some(state) = wire::read_rejoin_state(packet) {
             link.applied_zxid = Some(state.applied);
             link.holds_clients = state.holds_clients;
+            link.committed_zxid = state.committed;
         }
+        link.flags.is_blank |= current_epoch == Epoch(0) || packet.zxid == Zxid::NONE;
         link.silence_deadline = None;
         link.phase = LinkPhase::AwaitingSync;
 

@@ -46,6 +46,7 @@ pub mod sync_plan;
 mod tests;
 mod transition;
 pub mod wire;
+mod witnesses;
 
 use bytes::Bytes;
 

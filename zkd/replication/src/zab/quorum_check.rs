@@ -28,7 +28,7 @@ pub(crate) struct QuorumCheck(PingId);
 #[derive(Clone, Copy, Debug)]
 pub(super) enum SyncWaiter {
     Request(SyncRequestOrigin),
-    /// A voter that has accepted a later epoch, and then gets LEADERINFO.
+    /// A voter that has accepted a later epoch or is blank, and then gets LEADERINFO.
     LateVoter(LinkId),
 }
 

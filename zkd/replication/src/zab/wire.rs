@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
 use crate::jute::{DecodeError, Reader, Record, Writer};
+use crate::quorum::VoterFlags;
 use crate::record::data::Id;
 use crate::record::quorum::{LearnerInfo, PROTOCOL_VERSION, QuorumPacket, packet};
 
@@ -121,7 +122,15 @@ pub struct LearnerHello {
     pub config_version: i64,
     /// The learner's `acceptedEpoch`.
     pub accepted_epoch: Epoch,
+    /// What the learner shows about its past. An `acceptedEpoch` of 0 shows that it is blank.
+    pub flags: VoterFlags,
 }
+
+/// Bits of the byte after the 20 bytes of a learner's info, which Apache ZooKeeper ignores. The
+/// first distinguishes that byte from the text of an identity trailer.
+const FLAGS_BIT: u8 = 0x80;
+const BLANK_BIT: u8 = 1;
+const ROSTER_BIT: u8 = 2;
 
 /// Builds a FOLLOWERINFO or OBSERVERINFO packet, according to `kind`.
 #[must_use]
@@ -131,16 +140,39 @@ pub fn learner_info(
     sid: ServerId,
     config_version: i64,
 ) -> QuorumPacket {
+    learner_info_with_flags(
+        kind,
+        accepted_epoch,
+        sid,
+        config_version,
+        VoterFlags::default(),
+    )
+}
+
+/// Builds a [`learner_info`], with `flags` unless the other fields imply them.
+pub(crate) fn learner_info_with_flags(
+    kind: i32,
+    accepted_epoch: Epoch,
+    sid: ServerId,
+    config_version: i64,
+    flags: VoterFlags,
+) -> QuorumPacket {
     let info = LearnerInfo {
         sid: sid.0,
         protocol_version: PROTOCOL_VERSION,
         config_version,
     };
-    QuorumPacket::with_payload(kind, Zxid::new(accepted_epoch, 0), info.to_vec())
+    let mut data = info.to_vec();
+    if flags.has_roster || flags.is_blank && accepted_epoch > Epoch(0) {
+        let blank = u8::from(flags.is_blank) * BLANK_BIT;
+        let roster = u8::from(flags.has_roster) * ROSTER_BIT;
+        data.push(FLAGS_BIT | blank | roster);
+    }
+    QuorumPacket::with_payload(kind, Zxid::new(accepted_epoch, 0), data)
 }
 
 /// Decodes a FOLLOWERINFO or OBSERVERINFO packet. The payload has 20 bytes; older learners send 12,
-/// 8 or none. Extra bytes are ignored.
+/// 8 or none. zkd may add its flags, and further bytes are ignored.
 ///
 /// # Errors
 /// Fails if the payload ends within a field.
@@ -151,6 +183,7 @@ pub fn read_learner_info(packet: &QuorumPacket) -> Result<LearnerHello, DecodeEr
         protocol_version: 0,
         config_version: 0,
         accepted_epoch: packet.zxid.epoch(),
+        flags: VoterFlags::default(),
     };
     if packet.data.is_some() {
         out.sid = Some(ServerId(reader.long("learner sid")?));
@@ -161,6 +194,13 @@ pub fn read_learner_info(packet: &QuorumPacket) -> Result<LearnerHello, DecodeEr
     if !reader.is_empty() {
         out.config_version = reader.long("configuration version")?;
     }
+
+    let bits = reader.rest().first().copied();
+    let bits = bits.filter(|bits| bits & FLAGS_BIT != 0).unwrap_or(0);
+    out.flags = VoterFlags {
+        is_blank: bits & BLANK_BIT != 0 || out.accepted_epoch == Epoch(0),
+        has_roster: bits & ROSTER_BIT != 0,
+    };
     Ok(out)
 }
 
@@ -193,7 +233,7 @@ pub fn ack_epoch(last_zxid: Zxid, current_epoch: Epoch) -> QuorumPacket {
     ack_epoch_with_state(last_zxid, current_epoch, None)
 }
 
-/// Additional fields in the ACKEPOCH of a zkd learner that comes straight from an earlier role.
+/// Additional fields in the ACKEPOCH of a zkd learner that has followed a leader before.
 /// Apache ZooKeeper ignores them.
 #[derive(Clone, Copy)]
 pub(super) struct RejoinState {
@@ -201,6 +241,8 @@ pub(super) struct RejoinState {
     pub(super) applied: Zxid,
     /// True if the learner holds client connections, which a SNAP would close.
     pub(super) holds_clients: bool,
+    /// The newest transaction that the learner knows to be committed.
+    pub(super) committed: Option<Zxid>,
 }
 
 /// Builds a DIFF or TRUNC whose transactions, up to `end`, cost more than a SNAP. Only a learner
@@ -229,6 +271,9 @@ pub(super) fn ack_epoch_with_state(
         if let Some(state) = state {
             out.long(state.applied.0);
             out.bool(state.holds_clients);
+            if let Some(zxid) = state.committed {
+                out.long(zxid.0);
+            }
         }
     })
 }
@@ -240,6 +285,7 @@ pub(super) fn read_rejoin_state(packet: &QuorumPacket) -> Option<RejoinState> {
     Some(RejoinState {
         applied: Zxid(reader.long("applied zxid").ok()?),
         holds_clients: reader.bool("holds clients").unwrap_or(false),
+        committed: reader.long("committed zxid").ok().map(Zxid),
     })
 }
 
@@ -500,6 +546,7 @@ mod tests {
         assert_eq!(
             read_learner_info(&info),
             Ok(LearnerHello {
+                flags: VoterFlags::default(),
                 sid: Some(ServerId(3)),
                 protocol_version: PROTOCOL_VERSION,
                 config_version: 9,

@@ -322,6 +322,17 @@ impl RuntimeDriver {
                     reason: error.to_string(),
                 });
             }
+            DriverInput::FilesReadable => {
+                let was_synchronized = self.server.data_status().facts().was_synchronized;
+                if self.peer.state() == ServerState::Looking && !was_synchronized {
+                    return InputOutcome::Exit(ShutdownCause {
+                        status: ExitStatus::Failure,
+                        reason: "the files that could not be read at the start are readable now, \
+                                 and there is no leader to copy from; restart this server"
+                            .to_owned(),
+                    });
+                }
+            }
             DriverInput::QuorumPort(port) => {
                 let port = self.quorum_port.insert(Arc::new(port));
                 if self.listening_learner_port == Some(LearnerPort::Quorum) {

@@ -23,6 +23,8 @@ use crate::time::Instant;
 pub(super) enum DriverInput {
     /// Input for the peer.
     Peer(Input),
+    /// A read that failed during recovery has succeeded now.
+    FilesReadable,
     /// Input for the peer from another server. The permit accounts for it in the sender's share of
     /// the queue.
     PeerWithPermit(Input, OwnedSemaphorePermit),

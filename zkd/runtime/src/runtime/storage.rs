@@ -85,6 +85,8 @@ pub(super) enum Job {
     Serving(ServerState, Epoch),
     /// Replaces the files that a restart would need, if they are missing.
     CheckFiles,
+    /// Records that a read for a learner has found corruption in the transaction log.
+    CorruptLog,
     /// Flushes the pending writes and stops the thread.
     Stop,
 }
@@ -244,6 +246,7 @@ impl StorageThread {
         let durable = Zxid(self.durable_zxid.load(Ordering::Acquire));
         let end = durable_end((after, until), bytes_max, durable);
 
+        let queue = self.queue.clone();
         let read = move |disk: &RealDisk, driver: &DriverSender, old_files: &Mutex<()>| {
             let _old_files = old_files.lock();
             let txns = reader.read_while(disk, (after, end.unwrap_or(until)), bytes_max, is_wanted);
@@ -252,6 +255,9 @@ impl StorageThread {
                     %error,
                     "failed to read a DIFF from the transaction log; sending a SNAP instead"
                 );
+                if error.is_damage() {
+                    queue.push(Job::CorruptLog);
+                }
                 None
             });
             driver.send_input(Input::TxnsRead(link, txns));
@@ -377,6 +383,10 @@ impl Host<RealDisk> for BatchExecutorContext {
 
     fn zkd_epoch(&self) -> Epoch {
         self.server.zkd_epoch()
+    }
+
+    fn committed_zxid(&self) -> Option<Zxid> {
+        self.server.data_status().committed()
     }
 
     fn deliver_completion(&mut self, completion: Completion) {
@@ -588,6 +598,7 @@ impl Worker {
                 let plan = self.upkeep.check_files(storage, server, activity);
                 self.take_snapshot(plan);
             }
+            Job::CorruptLog => Upkeep::on_corrupt_log(self.batch_executor.storage_mut()),
             Job::DurableSideWrite(work) => work()?,
             Job::Stop => {}
         }

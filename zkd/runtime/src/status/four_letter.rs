@@ -83,12 +83,15 @@ pub(super) use line;
 /// Formats the data state as one JSON object, for `zkd status`.
 fn data_state(metrics: &Metrics) -> String {
     let report = metrics.data.report();
-    let object = serde_json::json!({
+    let mut object = serde_json::json!({
         "data_message": report.to_string(),
         "data_reason": report.reason.name_and_description().0,
         "data_state": report.reason.state().name(),
         "ensemble_id": report.ensemble_id,
     });
+    if let Some(missing) = &metrics.data.facts().missing_witnesses {
+        object["waiting_message"] = missing.to_string().into();
+    }
     format!("{object}\n")
 }
 

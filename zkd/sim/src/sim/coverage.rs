@@ -117,8 +117,16 @@ coverage! {
     standalone_starts,
     /// Disks that were wiped, including the epoch files.
     wipes,
-    /// Wipes that lost committed transactions.
+    /// Losses of committed transactions that no server could notice in time.
     lossy_wipes,
+    /// Single voters that were restored from a backup.
+    restored_voters,
+    /// Voters that started with a member list that had lost lines.
+    short_lists,
+    /// Voters whose volume returned to an earlier state.
+    rollbacks,
+    /// Servers that reported a conflict instead of discarding a committed transaction.
+    kept_commits,
     /// Servers that were restarted with new settings.
     rolling_restarts,
     /// Forwarded requests that exceeded the leader's `jute.maxbuffer`.

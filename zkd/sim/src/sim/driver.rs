@@ -654,6 +654,7 @@ impl Driver for SimDriver<'_> {
         self.world.queue_upkeep(self.id, job);
         self.world
             .check_not_emptied_by_leader(self.id, serving.zxid.epoch());
+        self.world.check_commit_was_kept(self.id);
         let now_us = self.world.now_us;
         let server = self.world.server(self.id);
         server.serving_since_us = now_us;

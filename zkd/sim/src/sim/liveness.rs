@@ -27,7 +27,7 @@ const ATTEMPT_US: u64 = 1_000_000;
 pub(super) struct Liveness {
     /// Version of the newest member list that any server has adopted.
     pub(super) newest_config_version: i64,
-    verifier: QuorumVerifier,
+    pub(super) verifier: QuorumVerifier,
     /// The servers that could serve together. `waiting_since_us` is when their wait started.
     live_quorum: BTreeSet<ServerId>,
     waiting_since_us: u64,
@@ -100,6 +100,8 @@ impl World {
     /// Reports a violation if a live quorum has not served for too long.
     pub(super) fn check_liveness(&mut self) {
         self.schedule(CHECK_INTERVAL_US, Event::CheckLiveness);
+        self.discard_data_with_lost_writes();
+        self.keep_data_if_no_witness_is_left();
         self.check_no_needless_conflict();
         if self.profile.is_standalone {
             return;
@@ -228,6 +230,7 @@ impl World {
                 server.process.is_some()
                     && !server.paused
                     && !server.lost_its_data
+                    && server.short_list.is_none()
                     && has_newest_config
                     && server.slow_until_us <= self.now_us
                     && self.degradation_of(id).is_none()
@@ -251,8 +254,18 @@ impl World {
                         .iter()
                         .all(|a| reachable.iter().all(|b| are_connected(*a, *b)))
                     && self.has_member_able_to_lead(reachable)
+                    && self.has_enough_witnesses(reachable)
             })
             .unwrap_or_default()
+    }
+
+    /// Returns false if `group` has to wait for further voters, because some of its members are new
+    /// in an ensemble that has served.
+    fn has_enough_witnesses(&self, group: &BTreeSet<ServerId>) -> bool {
+        let witnesses = self.servers.iter().filter(|server| server.is_witness());
+        let witnesses: BTreeSet<_> = witnesses.map(|server| server.id).collect();
+        let is_absent = |id| !witnesses.contains(&id) || !group.contains(&id);
+        witnesses.is_empty() || !self.liveness.verifier.is_quorum(is_absent)
     }
 
     /// Returns true if a member of `group` can lead the others. If only servers with a diverged

@@ -30,8 +30,8 @@ impl World {
             OracleGrant::Granted(id) => (id, false),
             OracleGrant::Revoked(id, _) => (id, true),
         };
-        // A paused server does not read its oracle file.
-        if self.is_paused(id) || !self.prng.one_in(4) {
+        // A paused server does not read its oracle file, and a wiped one lacks committed writes.
+        if self.is_paused(id) || self.server(id).lost_its_data || !self.prng.one_in(4) {
             return;
         }
         self.trace(format_args!("n{id} may go on alone: {grants}"));

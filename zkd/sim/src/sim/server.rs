@@ -53,6 +53,10 @@ pub(super) struct SimServer {
     pub(super) earlier_files: [FaultyDisk; 2],
     /// The member lists stored in the server's dynamic configuration files.
     pub(super) views: Option<CommittedAndNextViews>,
+    /// A member list that has lost lines, and replaces the right one until it is corrected.
+    pub(super) short_list: Option<View>,
+    /// A committed transaction that the server must not discard.
+    pub(super) protected_zxid: Option<Zxid>,
     /// The server's `zoo.cfg`. The operator changes it only while the server is down.
     pub(super) settings: Settings,
     pub(super) process: Option<Process>,
@@ -221,6 +225,8 @@ impl SimServer {
             data_dir: FaultyDisk::default(),
             earlier_files: Default::default(),
             views: None,
+            short_list: None,
+            protected_zxid: None,
             settings,
             process: None,
             kept_down_until_us: 0,
@@ -308,6 +314,7 @@ impl SimServer {
         // A simulated load takes no time. It counts as slow, so that the sizes decide on a SNAP.
         let mut peer = QuorumPeer::new(config, Arc::clone(&zk), state)
             .with_data_state(recovery.report.reason, database.protected)
+            .with_voter_record(database.voter)
             .with_startup_load(database.storage.replayed_log_bytes(), u64::MAX);
         if seed.is_multiple_of(2) && profile.has_eager_clients {
             peer = peer.with_flow_limits(TIGHT_LIMITS);
@@ -331,6 +338,7 @@ impl SimServer {
     fn peer_config(&self, profile: &RunProfile, mutation: Mutation) -> PeerConfig {
         let kept = self.views.clone();
         let view = kept.as_ref().map_or(&profile.view, |kept| &kept.view);
+        let view = self.short_list.as_ref().unwrap_or(view);
         PeerConfig {
             my_id: (!profile.is_standalone).then_some(self.id),
             view: view_with_planted_bug(view.clone(), self.id, mutation),

@@ -176,6 +176,10 @@ impl Host<FaultyDisk> for SimHost<'_> {
         self.zk.zkd_epoch()
     }
 
+    fn committed_zxid(&self) -> Option<Zxid> {
+        self.zk.data_status().committed()
+    }
+
     fn deliver_completion(&mut self, completion: Completion) {
         self.results.push(JobResult::Input(match completion {
             Completion::BatchDurable(mark) => Input::Wrote(mark),

@@ -114,12 +114,11 @@ impl SrvrResult {
 
     /// Formats the status as text, or returns the reason why the server is not serving.
     pub(super) fn text(&self) -> Result<String, String> {
-        let data = self.data["data_message"]
-            .as_str()
-            .map(|it| it.replace(char::is_control, ""));
+        let lines = ["data_message", "waiting_message"].map(|key| self.data[key].as_str());
+        let data = (lines.into_iter().flatten()).map(|line| line.replace(char::is_control, ""));
         match &self.outcome {
             Err(reason) => {
-                let data = data.map(|line| format!("\n{line}")).unwrap_or_default();
+                let data: String = data.flat_map(|line| ["\n".to_owned(), line]).collect();
                 Err(format!("{}: {reason}{data}", self.address))
             }
             Ok(lines) => {
@@ -173,7 +172,12 @@ impl SrvrResult {
     /// Formats the status as one JSON object.
     pub(super) fn json(&self) -> Value {
         let mut object = self.srvr_json();
-        for key in ["data_state", "data_reason", "ensemble_id"] {
+        for key in [
+            "data_state",
+            "data_reason",
+            "ensemble_id",
+            "waiting_message",
+        ] {
             if let Some(value) = self.data.get(key) {
                 object[key] = value.clone();
             }

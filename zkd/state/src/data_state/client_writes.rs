@@ -4,7 +4,7 @@
 //! The times and versions in the Stats distinguish such histories.
 
 use crate::ids::Zxid;
-use crate::record::data::Stat;
+use crate::record::data::{Acl, Stat};
 use crate::tree::DataTree;
 
 /// Number of oldest and of newest changed znodes that are compared. The oldest are the likeliest to
@@ -44,6 +44,33 @@ pub struct ClientWrites {
     digest: i64,
     /// Sorted by path.
     znodes: Vec<(String, Stat)>,
+    /// The ACLs that clients have set, if no znode shows the time of a write. They are weaker proof
+    /// of a common history, because two histories can set the same ACL.
+    acls: Vec<ChangedAcl>,
+}
+
+/// An ACL that a client has set.
+#[derive(Clone, Debug)]
+struct ChangedAcl {
+    path: String,
+    version: i32,
+    entries: Vec<Acl>,
+}
+
+impl ChangedAcl {
+    fn read(tree: &DataTree, path: &str) -> Option<Self> {
+        let node = tree.node(path)?;
+        Some(Self {
+            path: path.to_owned(),
+            version: node.stat().aversion,
+            entries: node.acl().to_vec(),
+        })
+    }
+
+    fn is_in(&self, tree: &DataTree) -> bool {
+        Self::read(tree, &self.path)
+            .is_some_and(|theirs| theirs.version == self.version && theirs.entries == self.entries)
+    }
 }
 
 impl ClientWrites {
@@ -81,7 +108,14 @@ impl ClientWrites {
         }
 
         znodes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+
+        let has_timed_write = znodes.iter().any(|(_, stat)| stat.mzxid > since);
+        let with_acl = znodes
+            .iter()
+            .filter(|(_, stat)| stat.aversion > 0 && !has_timed_write);
+        let acls = with_acl.filter_map(|(path, _)| ChangedAcl::read(tree, path));
         Self {
+            acls: acls.collect(),
             since,
             last: tree.last_processed_zxid(),
             digest: tree.digest(),
@@ -107,7 +141,9 @@ impl ClientWrites {
                             && (stat.mzxid, stat.mtime) == (ours.mzxid, ours.mtime)
                 })
         };
-        let is_related = self.digest == theirs.digest() || self.znodes.iter().any(is_shown);
+        let is_related = self.digest == theirs.digest()
+            || self.znodes.iter().any(is_shown)
+            || self.acls.iter().any(|acl| acl.is_in(theirs));
         self.znodes
             .iter()
             .all(|(path, ours)| is_related && self.may_descend(theirs, path, ours))

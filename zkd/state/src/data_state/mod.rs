@@ -18,8 +18,8 @@ mod tests;
 pub use client_writes::{ClientWrites, has_no_client_changes};
 pub use report::{DataReport, DataStatus, RESTORE_MISMATCH_ADVICE};
 
-use crate::ids::Epoch;
-use crate::quorum::QuorumVerifier;
+use crate::ids::{Epoch, Zxid};
+use crate::quorum::{QuorumVerifier, Roster};
 use crate::tree::DataTree;
 
 /// Whether a server may use its data.
@@ -53,7 +53,7 @@ pub enum DataReason {
     OtherServer,
     /// The epoch files contradict the transaction log, or a restore was interrupted.
     InvalidFiles,
-    /// A member uses another member list than this new server.
+    /// A member uses another member list than this new server, or a former member runs standalone.
     OtherMemberList,
     /// `version-2` comes from another ensemble than its parent directory.
     MixedIds,
@@ -143,6 +143,19 @@ impl StartFacts {
             _ => self.is_member,
         }
     }
+}
+
+/// What a starting member's files record about its earlier part in the ensemble.
+#[derive(Clone, Debug, Default)]
+pub struct VoterRecord {
+    /// The quorum rule under which the server last served.
+    pub roster: Option<Roster>,
+    /// The `currentEpoch` of restored data. The server is blank until it has a later one, or serves.
+    pub restored_epoch: Option<Epoch>,
+    /// The newest transaction of the history that is known to be committed.
+    pub committed: Option<Zxid>,
+    /// `history.trust.damaged`, with which the server waits for no witness and protects no write.
+    pub trusts_damaged: bool,
 }
 
 /// What a server does about a leader whose history may be another one than its own.

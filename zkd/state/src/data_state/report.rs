@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use zkd_proto::log;
 
 use super::{DataReason, DataState};
 use crate::ids::{ServerId, Zxid};
+use crate::quorum::{MissingWitnesses, Roster};
 
 /// Maximum size of [`DataFacts::servers_with_id`], because a sender chooses its own server id.
 const SERVERS_WITH_ID_MAX: usize = 4096;
@@ -112,6 +114,10 @@ impl fmt::Display for DataReport {
                  keep --new-ensemble`. If that ensemble has moved here, run `zkd data keep`. \
                  Otherwise put the right files back, or run `zkd data discard`"
             }
+            DataReason::OtherMemberList if self.is_fatal => {
+                "Put the server lines back into zoo.cfg. To continue with this server alone, and \
+                 without the writes that only the other voters have, run `zkd data keep`"
+            }
             _ if self.is_fatal => {
                 "If other servers have the wanted data, run `zkd data discard`. Otherwise put the \
                  right files back, restore a backup, or run `zkd data keep` to use what is readable"
@@ -153,16 +159,37 @@ pub struct DataFacts {
     pub conflict_zxid: Option<Zxid>,
     /// The last zxid of a stopped server, if `dataDir` alone has the history up to it.
     pub stopped_at: Option<Zxid>,
+    /// The roster that the `identity` files are to record.
+    pub roster: Option<Roster>,
+    /// The voters that this server or its candidate waits for.
+    pub missing_witnesses: Option<MissingWitnesses>,
 }
 
 /// Shared [`DataFacts`], behind a leaf lock.
 #[derive(Debug, Default)]
-pub struct DataStatus(Mutex<DataFacts>);
+pub struct DataStatus {
+    facts: Mutex<DataFacts>,
+    /// See [`Self::committed`]; 0 for none. It changes with every commit, so it takes no lock.
+    committed: AtomicI64,
+}
 
 impl DataStatus {
+    /// Returns the newest transaction of a member's history that is known to be committed.
+    #[inline]
+    pub fn committed(&self) -> Option<Zxid> {
+        let zxid = Zxid(self.committed.load(Ordering::Acquire));
+        (zxid > Zxid::ZERO).then_some(zxid)
+    }
+
+    /// Sets [`Self::committed`].
+    #[inline]
+    pub fn set_committed(&self, zxid: Option<Zxid>) {
+        (self.committed).store(zxid.unwrap_or(Zxid::ZERO).0, Ordering::Release);
+    }
+
     /// Locks the facts from which reports are derived.
     pub fn facts(&self) -> MutexGuard<'_, DataFacts> {
-        self.0.lock()
+        self.facts.lock()
     }
 
     /// Returns the report for the current facts.

@@ -103,6 +103,8 @@ fn later_deletes_and_overwrites_are_no_conflict() {
         ("create /b, set /a", "delete /a"),
         ("set /a", "create /b"),
         ("create /b", "set /b"),
+        ("setAcl /a", "create /b"),
+        ("setAcl /, create /b, delete /b", "create /c"),
     ] {
         let writes = ClientWrites::collect(&scripted(&["create /a", own]), Zxid(1), None);
         assert!(!writes.is_empty());

@@ -11,12 +11,16 @@
 //!
 //! Apache counterparts: `QuorumMaj`, `QuorumHierarchical`, `SyncedLearnerTracker`.
 
+mod coverage;
 mod reconfig;
+mod roster;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use coverage::{Coverage, CoverageRule, MissingWitnesses, Responses, VoterFlags};
 pub use reconfig::{ReconfigError, ReconfigRules};
+pub use roster::Roster;
 pub use view::{CommittedAndNextViews, View, ViewError};
 
 use crate::config::Membership;

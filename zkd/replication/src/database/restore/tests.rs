@@ -8,9 +8,9 @@ use crate::storage::faulty_disk::FaultyDisk;
 const OLD: Zxid = Zxid(0x1_0000_0009);
 const NEW: Zxid = Zxid(0x1_0000_0005);
 
-/// The names of the files that were set aside.
+/// The names of the files that were moved aside, and of those that were copied.
 #[derive(Default)]
-struct MovedFiles(Vec<String>);
+struct MovedFiles(Vec<String>, Vec<String>);
 
 impl SetAside<FaultyDisk> for MovedFiles {
     fn move_file(&mut self, disk: &FaultyDisk, dir: Dir, name: &str) -> Result<(), StorageError> {
@@ -20,8 +20,9 @@ impl SetAside<FaultyDisk> for MovedFiles {
         disk.sync_dir(dir).map_err(failed)
     }
 
-    fn copy_file(&mut self, _: &FaultyDisk, _: Dir, _: &str) -> Result<(), StorageError> {
-        unreachable!("a restore copies no file")
+    fn copy_file(&mut self, _: &FaultyDisk, _: Dir, name: &str) -> Result<(), StorageError> {
+        self.1.push(name.to_owned());
+        Ok(())
     }
 
     fn describe(&self) -> Option<String> {
@@ -146,7 +147,9 @@ fn check_interruption(old: Zxid, has_served: bool, call: u64, seed: u64) -> bool
     assert_ne!(id_use(&dirs, NEW), IdUse::MayHaveServed, "{call}");
     replace(&dirs, NEW, &mut aside).unwrap();
     assert_eq!(start(&dirs), Some(NEW));
-    assert!(old_files.iter().all(|it| aside.0.contains(it)), "{call}");
+    let mut others = old_files.iter().filter(|it| *it != "acceptedEpoch");
+    assert!(others.all(|it| aside.0.contains(it)), "{call}");
+    assert!(!has_served || aside.1[0] == "acceptedEpoch", "{call}");
     assert_eq!(id_use(&dirs, old) == IdUse::MayHaveServed, has_served);
     is_interrupted
 }
@@ -158,6 +161,20 @@ fn an_interrupted_replace_loses_no_file_and_can_be_repeated() {
             let calls = (0..).take_while(|&call| check_interruption(old, has_served, call, seed));
             assert!(calls.count() > 10);
         }
+    }
+}
+
+#[test]
+fn a_replace_keeps_the_higher_accepted_epoch() {
+    // The member list of `replace` has epoch 7.
+    for (before, expected) in [("0", "7"), ("6", "7"), ("8", "8"), ("garbage", "7")] {
+        let dirs = restored(OLD);
+        dirs.disk.put(Dir::Snap, "acceptedEpoch", before.as_bytes());
+        replace(&dirs, NEW, &mut MovedFiles::default()).unwrap();
+        assert_eq!(
+            dirs.disk.get(Dir::Snap, "acceptedEpoch"),
+            expected.as_bytes()
+        );
     }
 }
 

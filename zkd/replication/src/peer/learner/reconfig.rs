@@ -35,15 +35,9 @@ impl LearnerRole {
 
         let old_version = core.config.view.version();
         if ready.up_to_date
-            && let Some(text) = self.newleader_config_text()
+            && let Some(text) = self.committed_newleader_text()
         {
-            // An Apache leader's NEWLEADER may name a change of this epoch that is not committed
-            // yet.
-            let committed = Zxid::new(self.zab.epoch(), 0).max(self.zab.last_committed());
-            let version = Zxid(version_of(&text).unwrap_or_default());
-            if version <= committed || version.epoch() != committed.epoch() {
-                core.on_committed_list(self.leader, &text);
-            }
+            core.on_committed_list(self.leader, &text);
         }
         for text in ready.committed.iter().filter_map(reconfig_text) {
             core.on_committed_list(self.leader, &text);
@@ -73,6 +67,15 @@ impl LearnerRole {
         };
         self.designated = Some(leader);
         self.close_reason = Some(reason.to_owned());
+    }
+
+    /// Returns the configuration text that NEWLEADER carried and UPTODATE has committed. An Apache
+    /// leader's NEWLEADER may name a change of this epoch that is not committed yet.
+    pub(super) fn committed_newleader_text(&self) -> Option<Arc<str>> {
+        let text = self.newleader_config_text()?;
+        let committed = Zxid::new(self.zab.epoch(), 0).max(self.zab.last_committed());
+        let version = Zxid(version_of(&text).unwrap_or_default());
+        (version <= committed || version.epoch() != committed.epoch()).then_some(text)
     }
 
     /// Returns the configuration text that NEWLEADER carried.

@@ -78,13 +78,6 @@ impl FaultyDisk {
         disk
     }
 
-    /// Returns an independent disk with the same files, which keep their identities.
-    pub(crate) fn clone_with_identities(&self) -> Self {
-        Self {
-            state: Arc::new(Mutex::new(self.state.lock().clone())),
-        }
-    }
-
     /// Durably creates or replaces a file.
     pub(crate) fn put(&self, dir: Dir, name: &str, bytes: &[u8]) {
         let mut state = self.state.lock();

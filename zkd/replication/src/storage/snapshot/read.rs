@@ -46,6 +46,9 @@ pub(in crate::storage) struct Trailers {
     /// The tree's last zxid when the snapshot was complete, if the file records it. A fuzzy
     /// snapshot may contain transactions up to it.
     pub fuzzy_until: Option<Zxid>,
+    /// The last-zxid trailer, which zkd and Apache ZooKeeper 3.9 write. Unlike the zxid of Apache's
+    /// digest, it is never before the zxid in the file's name.
+    pub last_zxid: Option<Zxid>,
 }
 
 /// Reads and checks a whole snapshot.
@@ -335,16 +338,16 @@ impl<F: DiskFile> SnapshotReader<F> {
             return Ok(Trailers {
                 digest: None,
                 fuzzy_until: Some(last),
+                last_zxid: Some(last),
             });
         }
 
         let mut sum = sum;
         digest_trailer(&bytes, &mut sum)
             .and_then(|(digest, rest)| {
-                if !rest.is_empty() {
-                    last_zxid_trailer(rest, &mut sum)?;
-                }
+                let last_zxid = (!rest.is_empty()).then(|| last_zxid_trailer(rest, &mut sum));
                 Ok(Trailers {
+                    last_zxid: last_zxid.transpose()?,
                     digest,
                     fuzzy_until: digest.map(|(zxid, _)| zxid),
                 })

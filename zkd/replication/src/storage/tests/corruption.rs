@@ -89,11 +89,14 @@ fn corrupt_or_missing_snapshots() {
         assert_eq!(recovered.snapshot_zxid, Zxid(0x1_0000_0025));
         assert_eq!(recovered.tree.digest(), expected);
     }
-    // 13: no log starts directly after the snapshot. The server starts.
+    // 13: the newest snapshot has a later zxid in its name than in its contents. Apache trusts the
+    // name; zkd uses an older snapshot and the logs.
     let disk = captured_disk("K/base");
     disk.remove(Dir::Snap, "snapshot.100000028").unwrap();
     put_dir(&disk, "K/13");
-    assert_recovers(&disk, 8, 0);
+    let recovered = assert_recovers(&disk, 8, 1);
+    assert_eq!(recovered.snapshot_zxid, Zxid(0x1_0000_0025));
+    assert_eq!(recovered.tree.digest(), expected);
     // 14: logs without a snapshot are rejected.
     let disk = captured_disk("K/base");
     for file in snapshot::list(&disk).unwrap() {

@@ -7,22 +7,26 @@ use crate::storage::faulty_disk::FileDamage;
 
 const EPOCH: Epoch = Epoch(3);
 
-fn zxid(epoch: i64, counter: u32) -> Zxid {
+pub(super) fn zxid(epoch: i64, counter: u32) -> Zxid {
     Zxid::new(Epoch(epoch), counter)
 }
 
-fn copy_of(disk: &FaultyDisk) -> FaultyDisk {
+pub(super) fn copy_of(disk: &FaultyDisk) -> FaultyDisk {
     let copy = FaultyDisk::with_unique_device_id();
     copy.copy_files(disk, |_| true);
     copy
 }
 
-fn join(storage: &mut Storage<FaultyDisk>, epoch: i64) {
+pub(super) fn join(storage: &mut Storage<FaultyDisk>, epoch: i64) {
     storage.set_accepted_epoch(Epoch(epoch)).unwrap();
     storage.set_current_epoch(Epoch(epoch)).unwrap();
 }
 
-fn log(storage: &mut Storage<FaultyDisk>, epoch: i64, counters: std::ops::RangeInclusive<u32>) {
+pub(super) fn log(
+    storage: &mut Storage<FaultyDisk>,
+    epoch: i64,
+    counters: std::ops::RangeInclusive<u32>,
+) {
     for counter in counters {
         let zxid = zxid(epoch, counter);
         storage.append(zxid, &txn(zxid.0)).unwrap();

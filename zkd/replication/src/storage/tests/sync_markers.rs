@@ -486,6 +486,7 @@ fn no_markers_without_force_sync() {
     drop(Storage::open(disk.clone(), standalone()).unwrap());
     let (mut storage, _) = Storage::open(disk.clone(), no_fsync).unwrap();
     let stale = SyncMarker {
+        committed: None,
         zkd_epoch: None,
         prev_zxid: Zxid(0),
         log_identity: 0,

@@ -11,6 +11,7 @@ mod streams;
 mod succession;
 mod timeouts;
 mod transcripts;
+mod witnesses;
 
 use bytes::Bytes;
 
@@ -59,6 +60,7 @@ pub(super) fn history(accepted: i64, current: i64, zxids: &[Zxid]) -> History {
 
 pub(super) fn leader_config(my_id: i64, voters: i64) -> LeaderConfig {
     LeaderConfig {
+        coverage_rule: crate::quorum::CoverageRule::default(),
         my_id: ServerId(my_id),
         tick_time_ms: TICK_MS,
         init_limit: 10,

@@ -84,7 +84,12 @@ impl Ensemble {
             if ready.ping {
                 learner.send_ping_reply(&[]);
             }
-            let Some(mark) = ready.mark else { break };
+            let Some(mark) = ready.mark else {
+                if ready.ping {
+                    continue;
+                }
+                break;
+            };
             learner.step(
                 NOW,
                 match ready.write[..] {

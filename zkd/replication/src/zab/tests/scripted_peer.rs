@@ -55,6 +55,15 @@ pub(super) fn connect(leader: &mut Leader, link: u64, packet: QuorumPacket) -> L
     send_to_leader(leader, link, packet)
 }
 
+/// Brings the empty voter `sid` up to LEADERINFO. `follower` confirms the established leader.
+pub(super) fn connect_empty_voter(leader: &mut Leader, sid: u64, follower: u64) {
+    let ready = connect(leader, sid, info(sid.cast_signed(), 0));
+    assert_eq!(sent(&ready.send, sid), []);
+    let reply = wire::ping_reply(sent(&ready.send, follower)[0].1, &[]);
+    let ready = send_to_leader(leader, follower, reply);
+    assert_eq!(sent(&ready.send, sid)[0].0, packet::LEADERINFO);
+}
+
 /// Brings a follower up to NEWLEADER.
 pub(super) fn join(leader: &mut Leader, link: u64, sid: i64) {
     let ready = connect(leader, link, info(sid, 1));

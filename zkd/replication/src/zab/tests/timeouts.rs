@@ -66,7 +66,7 @@ fn a_slow_follower_is_closed_only_if_it_is_behind_the_quorum() {
 fn timeout_starts_after_the_snapshot_is_sent() {
     let mut leader = leader(3);
     establish(&mut leader, &[2]);
-    let _ = connect(&mut leader, 3, info(3, 0));
+    connect_empty_voter(&mut leader, 3, 2);
     let _ = send_to_leader(&mut leader, 3, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
     // The learner cannot acknowledge a proposal that is queued after the snapshot.
     leader.propose(txn(z(2, 1)));
@@ -180,7 +180,7 @@ fn run_until_step_down(mut leader: Leader) -> (u64, String) {
 fn follower_in_snap_counts_as_alive_for_init_plus_sync_limit() {
     let mut leader = leader(3);
     establish(&mut leader, &[2]);
-    let _ = connect(&mut leader, 3, info(3, 0));
+    connect_empty_voter(&mut leader, 3, 2);
     let _ = send_to_leader(&mut leader, 3, wire::ack_epoch(Zxid::ZERO, Epoch(0)));
     assert_eq!(run_until_step_down(leader).0, 10 + 5 + 1);
 }

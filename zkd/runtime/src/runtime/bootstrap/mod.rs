@@ -3,6 +3,7 @@
 
 mod database;
 pub(crate) mod listeners;
+pub(crate) mod read_retry;
 pub(crate) mod resolve;
 pub(crate) mod validate;
 
@@ -258,6 +259,8 @@ async fn start_services(
     let load_ms = u64::try_from(load_duration.as_millis()).unwrap_or(u64::MAX);
     let peer = peer.with_startup_load(replayed_log_bytes, load_ms);
     let peer = peer.with_data_state(database.report.reason, database.protected);
+    let peer = peer.with_voter_record(database.voter);
+    read_retry::start(database.report.reason, &metrics.data, &sender);
     let status = Arc::new(StatusSource::new(
         &server, config, &metrics, &sender, &dirs.disk,
     ));

@@ -13,7 +13,7 @@ use crate::runtime::data_layout::{VERSION_DIR, find_database_elsewhere, find_log
 use crate::runtime::driver::dynamic_config::{files_of_other_ensemble, latest_list_version};
 use crate::runtime::storage::set_aside::DiscardedDirs;
 use crate::storage::salvage::{self, ReadMode, ReadableData};
-use crate::storage::{ReadOnlyDisk, RealDisk, StorageError, WithSpareLog};
+use crate::storage::{ReadOnlyDisk, RealDisk, StorageError, WithSpareLog, restored};
 
 /// The data of a stopped server, read completely.
 pub struct StoppedData {
@@ -53,9 +53,10 @@ impl StoppedData {
             |logs| ReadOnlyDisk::new(&snapshots, logs),
         );
 
-        let files = IdentityFiles::read(&dirs, &settings);
+        let mut files = IdentityFiles::read(&dirs, &settings);
         let source = files.with_earlier_spare_log(&source);
         let mut data = salvage::read(&source, &settings.storage, ReadMode::Salvage)?;
+        files.keep_roster_if(data.has_own_floor);
         if let Some(dir) = elsewhere {
             let finding = format!("the database is in {}", dir.display());
             data.findings.push((DataReason::InvalidFiles, finding));
@@ -102,6 +103,8 @@ impl StoppedData {
         };
 
         let (newest, count) = salvage::find_txns_after(&self.source, last)?;
+        let roster = self.files.record.roster.as_ref();
+        let has_other_voters = roster.is_some_and(|roster| roster.verifier().voters().len() > 1);
         let lost: &str = match self.reason {
             _ if !is_kept && self.config.is_distributed() => {
                 "all data of this server. It will vote as an empty server, so first make sure \
@@ -120,6 +123,10 @@ impl StoppedData {
             DataReason::MixedIds => {
                 "no data. Without --new-ensemble, this server takes the id of the ensemble \
                  that wrote the snapshots, and can no longer be told apart from its servers"
+            }
+            DataReason::Intact | DataReason::OtherMemberList if has_other_voters => {
+                "the writes that only other voters have, because this server no longer waits for \
+                 them"
             }
             DataReason::Intact | DataReason::OtherEnsemble => "nothing",
             DataReason::OtherHistory => {
@@ -170,6 +177,8 @@ impl StoppedData {
         let record = &mut self.files.record;
         let dirs = data_dirs(&self.config, disk);
         record.conflict_at = None;
+        record.roster = None;
+        restored::clear(disk)?;
         // This command may run in a container whose `dataLogDir` the next one does not get.
         record.stopped_at = dirs
             .separate_log_dir

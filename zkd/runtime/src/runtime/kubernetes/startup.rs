@@ -22,11 +22,12 @@ use zkd_proto::log::info;
 use super::api::{ApiError, ClaimState, STATIC_ANNOTATION, VolumeClaim};
 use super::{FIRST, LOG_INTERVAL, POLL_INTERVAL, PodContext, WaitLog};
 use crate::config::{Config, LearnerType, Membership};
+use crate::database::{DataDirs, remove_roster};
 use crate::ids::ServerId;
 use crate::runtime::driver::dynamic_config::{self, StartupMemberList};
 use crate::runtime::error::ServeError;
 use crate::runtime::inbox::DriverSender;
-use crate::storage::StorageError;
+use crate::storage::{RealDisk, StorageError};
 
 /// File in `dataDir` that makes the server the only member of its ensemble. Server 1 creates it at
 /// the first install; an operator creates it to recover from the loss of a quorum.
@@ -209,6 +210,7 @@ pub(super) async fn prepare_volume(
     };
 
     if mode == StartMode::Alone {
+        forget_other_voters(config)?;
         create_file(&config.data_dir.join(INITIALIZE))?;
     } else {
         remove_file(&config.data_dir.join(INITIALIZE))?;
@@ -219,6 +221,24 @@ pub(super) async fn prepare_volume(
         remove_file(&marker)?;
     }
     Ok(())
+}
+
+/// Removes the roster, so that the only member does not wait for the voters that it has replaced.
+fn forget_other_voters(config: &Config) -> Result<(), StorageError> {
+    if !has_data(config)? {
+        return Ok(());
+    }
+    let disk = RealDisk::open(
+        &config.data_dir,
+        &config.data_log_dir,
+        config.datadir_autocreate,
+    )?;
+    remove_roster(&DataDirs {
+        parents: disk.parents(),
+        disk,
+        // The copy in `dataLogDir` never supplies the roster.
+        separate_log_dir: None,
+    })
 }
 
 /// Returns the stored list, unless the server has to look for the ensemble again.

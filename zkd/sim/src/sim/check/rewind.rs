@@ -71,6 +71,13 @@ impl CheckerState {
         self.permitted_losses.zxids_at_risk_from_wipe = Some(safe..self.last_proposed());
     }
 
+    /// Returns true if a legitimate loss has removed the transaction `zxid`, or may be about to.
+    pub(in crate::sim) fn may_be_lost(&self, zxid: Zxid) -> bool {
+        let at_risk = self.permitted_losses.zxids_at_risk_from_wipe.as_ref();
+        self.permitted_losses.is_removed(zxid)
+            || at_risk.is_some_and(|risk| risk.start < zxid && zxid <= risk.end)
+    }
+
     /// Accepts a legitimate loss in the history with which the leader of `epoch` starts. Returns
     /// the zxids that it removes. Call this before [`Self::on_established`].
     pub(in crate::sim) fn accept_loss(

@@ -42,32 +42,42 @@ impl Backup {
             .and_then(|()| database::restore::finish(&server.dirs(profile), &tree, name, version))
             .expect("an idle disk has no pending fault");
     }
+
+    /// Does what `zkd restore --replace` does.
+    pub(super) fn replace_data_of(&self, server: &SimServer, profile: &RunProfile) {
+        let dirs = server.dirs(profile);
+        database::restore::begin_replacing(&dirs, &mut DroppedFiles)
+            .and_then(|()| database::restore::finish(&dirs, &self.tree(), None, None))
+            .expect("an idle disk has no pending fault");
+    }
 }
 
 impl World {
-    /// Copies the files of a server whose log has only committed transactions.
     pub(super) fn take_backup(&mut self, method: RestoreMethod) -> StepOutcome {
         let id = self.any_server();
-        let blocked = StepOutcome::Blocked(Task::TakeBackup(method));
-        let server = self.server(id);
-        let Some(applied) = last_zxid_if_all_durable(server) else {
-            return blocked;
+        let Some(backup) = self.copy_committed_files(id) else {
+            return StepOutcome::Blocked(Task::TakeBackup(method));
         };
+        let pause_us = self.operator.prng.below(15_000_000);
+        StepOutcome::Next(Task::Restore(method, backup), pause_us)
+    }
+
+    /// Copies the files of a server, if its log has only committed transactions.
+    pub(super) fn copy_committed_files(&mut self, id: ServerId) -> Option<Backup> {
+        let server = self.server(id);
+        let applied = last_zxid_if_all_durable(server)?;
         let files = FaultyDisk::default();
         files.copy_files(&server.disk, |_| true);
-        let Ok((tree, _)) = storage::read_database(&files, None) else {
-            return blocked;
-        };
+        let (tree, _) = storage::read_database(&files, None).ok()?;
         let (zxid, digest) = (tree.last_processed_zxid(), tree.digest());
         // A quorum without any data yields to a stale server, by design.
         let is_empty = tree.node_count() <= DataTree::new().node_count();
         if is_empty || zxid > applied || !self.checks.is_committed(zxid) {
-            return blocked;
+            return None;
         }
         self.trace(format_args!("operator: backs up n{id} at {zxid}"));
         let point = HistoryPoint { zxid, digest };
-        let pause_us = self.operator.prng.below(15_000_000);
-        StepOutcome::Next(Task::Restore(method, Backup { files, point }), pause_us)
+        Some(Backup { files, point })
     }
 
     pub(super) fn restore_online(&mut self, backup: Backup) -> StepOutcome {
@@ -197,9 +207,8 @@ impl World {
         }
     }
 
-    /// Removes all files of a voter, including its epochs. All voters are in the same epoch, so no
-    /// epoch can be used twice. With a laggard, the leader is wiped and the other followers stall,
-    /// which lets the laggard's shorter history win.
+    /// Wipes a voter while the others keep running. With a laggard, the leader is wiped and the
+    /// other followers stall. The laggard's shorter history must not win meanwhile.
     pub(super) fn wipe(&mut self, laggard: Option<ServerId>) -> StepOutcome {
         let blocked = StepOutcome::Blocked(Task::Wipe { laggard });
         let leader = self.serving_leader();
@@ -211,21 +220,14 @@ impl World {
         let victim = laggard.map_or_else(|| self.any_voter(), |_| leader);
         let voters = self.profile.view.members().voters();
         let others: Vec<_> = voters.into_iter().filter(|id| *id != victim).collect();
-        let Some(safe) = self.logged_by_all_voters_but(victim) else {
+        if !self.can_voters_forget() {
             return blocked;
-        };
+        }
 
         self.trace(format_args!("operator: wipes the disk of n{victim}"));
-        self.checks.coverage.wipes += 1;
-        self.checks.on_voter_disk_wiped(safe);
-
         let down_us = self.operator.prng.between(1_000, 300_000);
         self.restart(victim, down_us);
-        let server = self.server(victim);
-        server.disk.remove_files(|_| true);
-        server.expectation = None;
-        server.lost_its_data = true;
-        server.served_epoch = Epoch(0);
+        self.replace_disk(victim);
 
         if laggard.is_some() {
             self.heal_network();

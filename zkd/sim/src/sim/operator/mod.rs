@@ -9,7 +9,10 @@ mod configuration;
 mod data;
 mod emptied_quorum;
 mod fenced_servers;
+mod forgetful_voters;
 mod late_copy;
+mod remedies;
+mod rollback;
 mod stale_server;
 
 use std::collections::BTreeMap;
@@ -19,7 +22,9 @@ use bytes::Bytes;
 pub(super) use self::configuration::{SMALL_MAX_BUFFER, Settings};
 use self::data::Backup;
 use self::emptied_quorum::EmptiedStep;
+use self::forgetful_voters::ForgetStep;
 use self::late_copy::LiveCopy;
+use self::rollback::RollbackStep;
 use self::stale_server::StaleServer;
 use super::profile::{NoQuorumFeature, RunProfile};
 use super::world::{Event, World};
@@ -80,6 +85,10 @@ enum Task {
     DiscardFenced(Vec<ServerId>),
     /// Continue with a quorum that loses its disks.
     Emptied(EmptiedStep),
+    /// Continue with voters that are wiped, restored or given a short member list.
+    Forget(ForgetStep),
+    /// Continue with a voter whose volume returns to an earlier state.
+    Rollback(RollbackStep),
     /// Let the run end.
     Finish,
     /// Copy all files of a running server.
@@ -108,18 +117,21 @@ enum StepOutcome {
 }
 
 impl Operator {
-    /// Creates the operator of a seed. Runs that already corrupt a server's data, or that depend on
-    /// an oracle, have none: two losses together may exceed what a quorum tolerates.
+    /// Creates the operator of a seed. Runs that already corrupt a server's data have none: two
+    /// losses together may exceed what a quorum tolerates.
     pub(super) fn new(seed: u64, profile: &RunProfile) -> Self {
         let mut prng = Prng::new(seed ^ OPERATOR_PRNG_SALT);
-        let is_possible = profile.corruptible.is_none()
-            && profile.late_starting_server.is_none()
-            && !profile.has(NoQuorumFeature::Oracle);
+        let is_possible = profile.corruptible.is_none() && profile.late_starting_server.is_none();
         let is_present = is_possible && !prng.one_in(3);
-        let empties_quorum = is_present && seed % 4 == 3 && can_miss_restore(profile);
+        let last_task = match seed % 8 {
+            3 | 7 => Some(Task::Emptied(EmptiedStep::Wipe)),
+            // The voters that lag must be a quorum with the one that is rolled back, and so must the others.
+            1 if profile.voters() % 2 == 1 => Some(Task::Rollback(RollbackStep::TakeSnapshot)),
+            _ => None,
+        };
         Self {
             is_present,
-            last_task: empties_quorum.then_some(Task::Emptied(EmptiedStep::Wipe)),
+            last_task: last_task.filter(|_| is_present && can_miss_restore(profile)),
             prng,
             has_changed_timeouts: false,
             // The earlier the backup, the further ahead is the server that misses its restore.
@@ -153,6 +165,8 @@ impl Task {
                 | Self::StopFenced(_)
                 | Self::DiscardFenced(_)
                 | Self::Emptied(_)
+                | Self::Forget(ForgetStep::CorrectLists(_))
+                | Self::Rollback(_)
                 | Self::Finish
         )
     }
@@ -181,7 +195,8 @@ impl World {
 
         let is_overdue = self.now_us > self.operator.due_us + PRECONDITION_TIMEOUT_US;
         // No other task may start while the outcome of a restore is open.
-        let must_finish = task.is_final() || matches!(task, Task::AwaitEpoch(_));
+        let has_begun = !matches!(task, Task::Emptied(EmptiedStep::Wipe));
+        let must_finish = task.is_final() && has_begun || matches!(task, Task::AwaitEpoch(_));
         let (task, pause_us) = match self.perform(task) {
             StepOutcome::Blocked(task) if must_finish || !is_overdue => {
                 self.operator.task = task;
@@ -213,6 +228,8 @@ impl World {
             Task::StopFenced(ids) => self.stop_fenced_servers(ids),
             Task::DiscardFenced(ids) => self.discard_fenced_servers(ids),
             Task::Emptied(step) => self.continue_with_emptied_quorum(step),
+            Task::Forget(step) => self.continue_with_forgetful_voters(step),
+            Task::Rollback(step) => self.continue_with_rollback(step),
             Task::Finish => StepOutcome::Done,
             Task::CopyLiveFiles => self.copy_live_files(),
             Task::PutCopyBack(copy) => self.put_copy_back(copy),
@@ -228,8 +245,13 @@ impl World {
     fn choose_task(&mut self) -> Option<Task> {
         let is_static = self.profile.spares == 0;
         let can_lose_one = can_lose_one(&self.profile);
+        // The other tasks would have to agree with the oracle on who has which writes.
+        if self.profile.has(NoQuorumFeature::Oracle) {
+            return Some(Task::Forget(ForgetStep::Prepare));
+        }
         // The weights favor tasks whose preconditions rarely hold.
-        match self.operator.prng.below(35) {
+        match self.operator.prng.below(45) {
+            35.. => Some(Task::Forget(ForgetStep::Prepare)),
             0 => Some(Task::TakeBackup(RestoreMethod::CopyFiles)),
             1 => Some(Task::TakeBackup(RestoreMethod::AllServers)),
             2 => can_miss_restore(&self.profile)

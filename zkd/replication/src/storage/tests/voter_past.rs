@@ -1,0 +1,74 @@
+//! Tests of what a server's files show about its past: its last commit, a restore, or a loss.
+
+use super::floors::{copy_of, join, log, zxid};
+use super::*;
+
+/// Returns a member that has logged 1 to 5 of epoch 1, and knew at the last fsync that 3 is committed.
+fn member() -> (FaultyDisk, Storage<FaultyDisk>) {
+    let disk = FaultyDisk::with_unique_device_id();
+    let mut storage = open(&disk).unwrap().0;
+    join(&mut storage, 1);
+    log(&mut storage, 1, 1..=4);
+    storage.log.committed = Some(zxid(1, 3));
+    log(&mut storage, 1, 5..=5);
+    (disk, storage)
+}
+
+fn past(disk: &FaultyDisk) -> StoredPast {
+    open(disk).unwrap().0.past
+}
+
+#[test]
+fn the_last_commit_needs_no_fsync_and_outlasts_restarts_but_not_a_copy() {
+    for (later, expected) in [(None, 3), (Some(4), 4), (Some(9), 5)] {
+        let (disk, mut storage) = member();
+        let fsyncs = disk.sync_count();
+        if let Some(counter) = later {
+            storage.record_committed(Some(zxid(1, counter))).unwrap();
+        }
+        assert_eq!(disk.sync_count(), fsyncs);
+
+        for _ in 0..2 {
+            assert_eq!(past(&disk).committed, Some(zxid(1, expected)));
+        }
+        assert_eq!(past(&copy_of(&disk)).committed, None);
+    }
+}
+
+#[test]
+fn a_member_is_restored_from_a_shorter_copy_until_it_has_a_leader() {
+    for is_shorter in [false, true] {
+        let (disk, mut storage) = member();
+        let backup = copy_of(&disk);
+        if is_shorter {
+            log(&mut storage, 1, 6..=9);
+        }
+        storage.close().unwrap();
+        let is_history = |name: &str| name.starts_with("log.") || name.starts_with("snapshot.");
+        disk.remove_files(is_history);
+        disk.copy_files(&backup, is_history);
+
+        for _ in 0..2 {
+            assert_eq!(past(&disk).restored_epoch, is_shorter.then_some(Epoch(1)));
+        }
+        join(&mut open(&disk).unwrap().0, 2);
+        assert_eq!(past(&disk).restored_epoch, None);
+    }
+}
+
+#[test]
+fn the_floor_rises_again_once_a_reload_finds_the_whole_history() {
+    let (disk, mut storage) = member();
+    let mut tree = DataTree::new();
+    tree.set_last_processed_zxid(zxid(1, 50));
+    let name = storage.write_snapshot(&tree).unwrap();
+    join(&mut storage, 2);
+    disk.rename(Dir::Snap, &name, "elsewhere").unwrap();
+    assert!(storage.reload().unwrap().untrusted.is_some());
+
+    disk.rename(Dir::Snap, "elsewhere", &name).unwrap();
+    assert_eq!(storage.reload().unwrap().untrusted, None);
+    log(&mut storage, 2, 1..=2);
+    storage.close().unwrap();
+    assert_eq!(floor::read(&disk).unwrap().floor.last_zxid, zxid(2, 2));
+}
