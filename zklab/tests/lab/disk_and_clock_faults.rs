@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::fixture::LabFixture;
+use crate::fixture::{LabFixture, wait_until};
 
 const HOUR_MS: i64 = 3_600_000;
 /// Tolerance in milliseconds for the time between a write and its check, generous enough for a slow
@@ -149,6 +149,24 @@ fn damage_is_reported_as_it_was_done() {
     lab.expect(2, "disk n2 --wipe");
     lab.expect(0, "start n2");
     assert!(lab.expect(0, "cli n2 get /a").contains('x'));
+}
+
+#[test]
+fn status_shows_why_a_quorum_with_a_wiped_node_waits() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 3 --net loopback");
+    lab.expect(0, "cli create /a x");
+    lab.expect(0, "stop all");
+    lab.expect(0, "disk n2 --wipe");
+    let mut start = lab.command("start n1 n2").spawn().unwrap();
+    wait_until("the reason is shown", || {
+        let status = lab.command("--json status").output().unwrap().stdout;
+        String::from_utf8_lossy(&status).contains("no vote from server 3")
+    });
+
+    lab.expect(0, "start n3");
+    assert!(start.wait().unwrap().success());
+    assert!(lab.expect(0, "cli get /a").contains('x'));
 }
 
 #[test]

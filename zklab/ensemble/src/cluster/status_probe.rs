@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 use zklab_base::clock::now_us;
 use zklab_base::event::Role;
 use zklab_base::id::NodeId;
-use zklab_net::probe::{self, ProbeResult};
+use zklab_net::probe::{self, ProbeResult, four_letter};
 
 use super::faults::Fault;
 use super::status::{
@@ -28,6 +28,8 @@ pub(crate) async fn probe_all_nodes(lab: &Ensemble) -> Status {
     let faults = lab.active_faults();
     for (index, (id, view)) in lab.reported_states().into_iter().enumerate() {
         let dials = [lab.net.way(id), lab.net.way(id)];
+        // Only zkd reports its version in the event feed.
+        let reason_dial = (!view.serving && view.version.is_some()).then(|| lab.net.way(id));
         let timeout = if view.serving && !faults.iter().any(|fault| involves(fault, id)) {
             HEALTHY_PROBE_TIMEOUT
         } else {
@@ -40,7 +42,13 @@ pub(crate) async fn probe_all_nodes(lab: &Ensemble) -> Status {
             } else {
                 None
             };
-            (index, id, view, stopped, answer)
+            let reason = match reason_dial {
+                Some(Ok(dial)) if answer.is_some() => {
+                    four_letter::query_waiting_reason(dial, timeout).await
+                }
+                _ => None,
+            };
+            (index, id, view, stopped, answer, reason)
         });
     }
 
@@ -48,7 +56,11 @@ pub(crate) async fn probe_all_nodes(lab: &Ensemble) -> Status {
     results.sort_by_key(|(index, ..)| *index);
     let mut nodes: Vec<NodeStatus> = results
         .into_iter()
-        .map(|(_, id, view, stopped, answer)| node_status(lab, id, &view, stopped, answer))
+        .map(|(_, id, view, stopped, answer, reason)| {
+            let mut node = node_status(lab, id, &view, stopped, answer);
+            node.note = node.note.or(reason);
+            node
+        })
         .collect();
 
     let leader = find_leader_and_mark_stale(&mut nodes);

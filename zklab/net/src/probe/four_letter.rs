@@ -1,4 +1,4 @@
-//! Sends the four-letter words `mntr` and `srvr` and parses their output.
+//! Sends the four-letter words `mntr`, `srvr` and `dsta`, and parses their output.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,6 +31,13 @@ pub async fn send(dial: UnconnectedSocket, word: &str, time_limit: Duration) -> 
         Ok(answer) => answer,
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     }
+}
+
+/// Returns the reason for which a zkd server does not lead although it has a quorum, if it gives one.
+pub async fn query_waiting_reason(dial: UnconnectedSocket, time_limit: Duration) -> Option<String> {
+    let response = send(dial, "dsta", time_limit).await.ok()?;
+    let data: serde_json::Value = serde_json::from_str(&response).ok()?;
+    Some(data["waiting_message"].as_str()?.to_owned())
 }
 
 /// Parses the output of `mntr` and `srvr`.

@@ -1,4 +1,4 @@
-//! Writes the steps that damage the files of a minority, and restart the servers in the worst order.
+//! Writes the steps that damage or wipe the files of a minority, and restart the servers in the worst order.
 
 use zkd_proto::prng::Prng;
 use zklab_ensemble::disk::damage::DamageKind;
@@ -27,6 +27,10 @@ pub(super) fn write_worst_start_order(script: &mut StepScript, voters: u8, prng:
     script.run(&format!("{verb} all"));
 
     for node in damaged {
+        if prng.one_in(4) {
+            script.run(&format!("disk {node} wipe"));
+            continue;
+        }
         let kind = prng.pick(&DamageKind::ALL).name();
         // The newest log has the writes that the lagging servers lack.
         let file = prng.pick(&["log", "any"]);

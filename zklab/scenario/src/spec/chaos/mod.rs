@@ -487,17 +487,19 @@ mod tests {
     }
 
     #[test]
-    fn damage_hits_one_minority_of_a_round_and_never_wipes() {
-        let mut kinds = BTreeSet::new();
+    fn damage_and_wipes_hit_one_minority_of_a_round() {
+        let (mut kinds, mut has_wipe) = (BTreeSet::new(), false);
         for nodes in 1..=7 {
             for plan in plans(nodes, 0, &[], nodes.into()) {
                 let mut hit = Vec::new();
                 for step in &plan.steps {
                     let parsed = step::parse(&step.do_, &step.options, nodes);
                     if let Ok(FaultRequest::Disk(disk)) = parsed.map(|parsed| parsed.request) {
-                        assert!(!disk.wipe);
+                        has_wipe |= disk.wipe;
                         kinds.extend(disk.damage.map(|damage| damage.kind.name()));
-                        hit.extend(disk.damage.map(|_| disk.nodes).unwrap_or_default());
+                        if disk.wipe || disk.damage.is_some() {
+                            hit.extend(disk.nodes);
+                        }
                     }
                 }
                 assert!(hit.len() * 2 < nodes.into(), "{hit:?}");
@@ -505,6 +507,7 @@ mod tests {
             }
         }
         assert_eq!(kinds.len(), DamageKind::ALL.len());
+        assert!(has_wipe);
     }
 
     #[test]
