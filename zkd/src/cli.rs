@@ -4,10 +4,9 @@ use clap::{CommandFactory, Parser, Subcommand};
 use nix::sys::stat::{Mode, SFlag, fchmod, fstat, umask};
 use zkd::error::ExitStatus;
 
-use crate::command::kerberos;
 use crate::command::{
-    backup, check, data, du, end_session, history, init, manual, purge, restore, script_settings,
-    serve, shell, snapshot, status, step_down, top, tree, txnlog,
+    backup, check, data, du, end_session, history, init, kerberos, manual, purge, restore,
+    script_settings, serve, shell, snapshot, status, step_down, top, tree, txnlog,
 };
 
 /// The version of zkd, the Apache ZooKeeper version that it is compatible with, and the commit.

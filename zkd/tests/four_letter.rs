@@ -7,17 +7,17 @@
 
 use std::path::Path;
 
-use zkd::config::{Config, FourLetterWord, Whitelist};
 use zkd::event::SyncMode;
 use zkd::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
-use zkd::metrics::Metrics;
 use zkd::record::opcode::OpCode;
-use zkd::status::{
+use zkd_config::config::{Config, FourLetterWord, Whitelist};
+use zkd_runtime::status::{
     ConnectionStatus, LatencyStatus, LeaderStatus, LearnerConnection, PeerStatus, ServerMode,
     ServingStatus, SessionConnection, SessionStatus, SideEffect, Status, StatusQuery, WatchStatus,
     ZabPhase, admin, respond,
 };
-use zkd::tree::{Quota, QuotaValues};
+use zkd_state::metrics::Metrics;
+use zkd_state::tree::{Quota, QuotaValues};
 
 const NOON_MS: i64 = 1_795_348_800_000;
 

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use zkd::planted::{self, Planted};
-use zkd::sim::{Mutation, Plan, World};
+use zkd_proto::planted::{self, Planted};
+use zkd_sim::sim::{Mutation, Plan, World};
 
 /// Location of a planted bug.
 #[derive(Clone, Copy)]

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use zkd::ids::Zxid;
 use zkd::jute::{Reader, Record};
 use zkd::record::txn::TxnRecord;
-use zkd::tree::{DataTree, SnapshotCursor, SnapshotLoader};
+use zkd_state::tree::{DataTree, SnapshotCursor, SnapshotLoader};
 
 const SERVERS: [&str; 4] = ["s1", "s2", "s3", "s4"];
 const HEADER_LEN: usize = 16;

@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use zkd::auth::ParsedAcl;
 use zkd::error::ErrorCode;
 use zkd::ids::{SessionId, Xid, Zxid};
 use zkd::jute::{Record, Writer};
-use zkd::prng::Prng;
 use zkd::record::data::{Acl, Id, StatPersisted};
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::{
     CloseSessionTxn, CreateContainerTxn, CreateSessionTxn, CreateTtlTxn, CreateTxn, DeleteTxn,
     ErrorTxn, MultiOp, MultiTxn, SetAclTxn, SetDataTxn, Txn, TxnHeader, TxnRecord,
 };
-use zkd::tree::{
+use zkd_proto::prng::Prng;
+use zkd_state::auth::ParsedAcl;
+use zkd_state::tree::{
     CONTAINER_OWNER, DataTree, EphemeralKind, EventKind, SnapshotCursor, SnapshotLoader,
     TriggerSink, digest,
 };

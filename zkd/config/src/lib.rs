@@ -3,7 +3,3 @@
 //! This is an internal crate of zkd. ARCHITECTURE.md shows its place among the others.
 
 pub mod config;
-
-use zkd_proto::ids;
-#[cfg(test)]
-use zkd_proto::prng;

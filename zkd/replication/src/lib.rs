@@ -8,7 +8,3 @@ pub mod identity;
 pub mod peer;
 pub mod storage;
 pub mod zab;
-
-use zkd_config::config;
-use zkd_proto::{error, event, ids, jute, path, planted, prng, record, time};
-use zkd_state::{auth, data_state, metrics, pipeline, quorum, session, tree};

@@ -21,17 +21,17 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{User, getuid};
+use zkd_config::config::{
+    Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, ImageVariables, Jaas,
+    ParsedConfig, Property, ServerLaunch, SourceLocation, client_flags, jvm_flags,
+    system_properties,
+};
+use zkd_proto::client::SaslCredentials;
 
 pub use self::client::{ClientConfigError, ClientOptions, load_client_login};
 use self::container::{ContainerServer, ContainerVariables};
 pub use self::running_server::compare_with_running_apache;
 pub use self::scripts::evaluate_scripts;
-use crate::client::SaslCredentials;
-use crate::config::{
-    Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, ImageVariables, Jaas,
-    ParsedConfig, Property, ServerLaunch, SourceLocation, client_flags, jvm_flags,
-    system_properties,
-};
 
 /// Why a configuration is loaded, which decides how strict loading is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -517,8 +517,9 @@ fn decode_text(bytes: Vec<u8>) -> Result<String, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::ids::ServerId;
+
     use super::*;
-    use crate::ids::ServerId;
 
     fn empty_env(_: &str) -> Option<String> {
         None

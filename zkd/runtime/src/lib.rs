@@ -5,8 +5,3 @@
 pub mod config_files;
 pub mod runtime;
 pub mod status;
-
-use zkd_config::config;
-use zkd_proto::{client, error, event, ids, jute, prng, record, time};
-use zkd_replication::{database, election, identity, peer, storage, zab};
-use zkd_state::{auth, data_state, metrics, pipeline, quorum, session, tree};

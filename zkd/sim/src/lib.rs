@@ -6,8 +6,3 @@
 #![cfg(feature = "sim")]
 
 pub mod sim;
-
-use zkd_config::config;
-use zkd_proto::{client, error, event, ids, jute, path, prng, record, time};
-use zkd_replication::{database, election, identity, peer, storage, zab};
-use zkd_state::{auth, data_state, pipeline, quorum, tree};

@@ -12,10 +12,10 @@ use std::time::Duration;
 use clap::Args;
 use hyper::Uri;
 use serde_json::Value;
-use zkd::config::bracket_host;
 use zkd::error::ExitStatus;
-use zkd::metrics::activity::printable;
-use zkd::runtime::TlsClient;
+use zkd_config::config::bracket_host;
+use zkd_runtime::runtime::TlsClient;
+use zkd_state::metrics::activity::printable;
 
 use super::CommandError;
 use super::security::SecurityArgs;

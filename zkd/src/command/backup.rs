@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use zkd::error::ExitStatus;
-use zkd::storage::{self, Dir, Disk, RealDisk, backup};
-use zkd::tree::DataTree;
+use zkd_replication::storage::{self, Dir, Disk, RealDisk, backup};
+use zkd_state::tree::DataTree;
 
 use super::data_dirs::{self, DataDirs};
 use super::timeline::{self, Point, Selection, SourceArgs};

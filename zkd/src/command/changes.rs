@@ -5,7 +5,7 @@ use zkd::jute::{DecodeError, Reader};
 use zkd::record::data::Acl;
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::Txn;
-use zkd::tree::EphemeralKind;
+use zkd_state::tree::EphemeralKind;
 
 use super::CommandError;
 use super::timeline::TimelineError;

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use zkd::config_files::{self, LoadMode};
 use zkd::error::ExitStatus;
-use zkd::runtime::StoppedData;
+use zkd_runtime::config_files::{self, LoadMode};
+use zkd_runtime::runtime::StoppedData;
 
 use super::data_target::DataTarget;
 use super::{CommandError, print, timeline};

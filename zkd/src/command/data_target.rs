@@ -6,10 +6,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use zkd::config::Config;
-use zkd::config_files::{self, LoadMode};
-use zkd::storage::backup::{self, SnapshotOnlyDirKind};
-use zkd::storage::{IDENTITY_FILE, RealDisk, log_names, snapshot_names};
+use zkd_config::config::Config;
+use zkd_replication::storage::backup::{self, SnapshotOnlyDirKind};
+use zkd_replication::storage::{IDENTITY_FILE, RealDisk, log_names, snapshot_names};
+use zkd_runtime::config_files::{self, LoadMode};
 
 use super::CommandError;
 use super::data_dirs::{DataDirs, VERSION_DIR};

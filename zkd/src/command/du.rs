@@ -9,7 +9,7 @@ use std::io::{self, Write};
 use clap::{Args, ValueEnum};
 use zkd::client::ConnectString;
 use zkd::error::ExitStatus;
-use zkd::tree::SequenceCounter;
+use zkd_state::tree::SequenceCounter;
 
 use super::connection::ConnectArgs;
 use super::progress::Progress;

@@ -6,9 +6,9 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use zkd::config_files::{self, LoadMode};
 use zkd::error::ExitStatus;
 use zkd::ids::ServerId;
+use zkd_runtime::config_files::{self, LoadMode};
 
 use super::data_target::DataTarget;
 use super::{CommandError, print};

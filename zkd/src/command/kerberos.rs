@@ -2,9 +2,9 @@
 //! hidden from the help.
 
 use clap::{Args, ValueEnum};
-use zkd::config::{AuthToLocalRules, JaasRole};
 use zkd::error::ExitStatus;
-use zkd::runtime::{KerberosTask, speak_kerberos};
+use zkd_config::config::{AuthToLocalRules, JaasRole};
+use zkd_runtime::runtime::{KerberosTask, speak_kerberos};
 
 use super::print_stderr;
 

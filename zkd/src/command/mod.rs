@@ -42,10 +42,10 @@ mod znode_text;
 
 use std::io::{self, ErrorKind, Write};
 
-use zkd::config::ConfigError;
 use zkd::error::ExitStatus;
-use zkd::runtime::ServeError;
-use zkd::storage::StorageError;
+use zkd_config::config::ConfigError;
+use zkd_replication::storage::StorageError;
+use zkd_runtime::runtime::ServeError;
 
 /// Error that ends a command, with its exit status.
 #[derive(Debug)]

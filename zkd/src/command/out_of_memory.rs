@@ -9,7 +9,7 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::OnceLock;
 
 use zkd::error::ExitStatus;
-use zkd::status::ProcessStatus;
+use zkd_runtime::status::ProcessStatus;
 
 /// The error to print, which cannot be formatted once memory has run out.
 static MESSAGE: OnceLock<String> = OnceLock::new();

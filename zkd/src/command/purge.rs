@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use zkd::error::ExitStatus;
-use zkd::storage::{self, Dir, Disk, ReadOnlyDisk, StorageError};
+use zkd_replication::storage::{self, Dir, Disk, ReadOnlyDisk, StorageError};
 
 use super::data_target::{DataTarget, has_logs};
 use super::{CommandError, print, print_stderr};

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use zkd::ids::Zxid;
-use zkd::storage::SET_ASIDE_PREFIX;
+use zkd_replication::storage::SET_ASIDE_PREFIX;
 
 use super::data_dirs::{DataDirs, VERSION_DIR};
 

@@ -10,13 +10,15 @@ use clap::Args;
 use nix::unistd::{AccessFlags, access};
 use zkd::error::ExitStatus;
 use zkd::ids::Zxid;
-use zkd::runtime::StoppedData;
-use zkd::storage::backup::{self, SnapshotOnlyDirKind};
-use zkd::storage::{self, Disk, ReadOnlyDisk, RealDisk, SET_ASIDE_PREFIX, StorageError};
-use zkd::tree::DataTree;
 use zkd_replication::database::restore::{self, IdUse};
 use zkd_replication::database::{self, restored_ensemble_id};
+use zkd_replication::storage::backup::{self, SnapshotOnlyDirKind};
+use zkd_replication::storage::{
+    self, Disk, ReadOnlyDisk, RealDisk, SET_ASIDE_PREFIX, StorageError,
+};
+use zkd_runtime::runtime::StoppedData;
 use zkd_state::data_state::has_no_client_changes;
+use zkd_state::tree::DataTree;
 
 use super::backup::{describe_snapshot, load_database, missing_logs_error, report_result};
 use super::data_dirs::{self, DataDirs, VERSION_DIR};

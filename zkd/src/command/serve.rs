@@ -4,11 +4,13 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use nix::sys::stat::{Mode, umask};
-use zkd::config::Config;
-use zkd::config_files::{self, LoadMode};
 use zkd::error::ExitStatus;
 use zkd::event::FeedTarget;
-use zkd::runtime::{IgnoredSignals, KubernetesOptions, LoggingGuard, ServeError, ServeOptions};
+use zkd_config::config::Config;
+use zkd_runtime::config_files::{self, LoadMode};
+use zkd_runtime::runtime::{
+    IgnoredSignals, KubernetesOptions, LoggingGuard, ServeError, ServeOptions,
+};
 
 use super::data_dirs::DataDirs;
 use super::print_stderr;
@@ -72,7 +74,7 @@ pub(crate) enum LogFormat {
 
 /// Runs the server. The exit code shows why it stopped.
 pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
-    zkd::runtime::grow_descriptor_table();
+    zkd_runtime::runtime::grow_descriptor_table();
     let signals = IgnoredSignals::block();
 
     // The configuration comes first, because its scripts may set the log level.
@@ -94,7 +96,7 @@ pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
 
     #[cfg(feature = "planted")]
     if let Ok(name) = std::env::var("ZKD_PLANTED")
-        && let Err(error) = zkd::planted::plant(&name)
+        && let Err(error) = zkd_proto::planted::plant(&name)
     {
         print_stderr(&format!("error: ZKD_PLANTED: {error}"));
         return ExitStatus::InvalidInput;
@@ -169,14 +171,14 @@ fn start_log(args: &LogArgs, of_script: Option<&str>) -> Result<LoggingGuard, St
 
 fn serve(args: &ServeArgs, config: &Config, options: &ServeOptions) -> Result<(), ServeError> {
     let Some(stateful_set) = args.kubernetes.clone() else {
-        return zkd::runtime::serve(config, options);
+        return zkd_runtime::runtime::serve(config, options);
     };
     let kubernetes = KubernetesOptions {
         stateful_set,
         probe_port: args.probe_port,
         api_proxy: args.kubernetes_proxy.clone(),
     };
-    zkd::runtime::serve_in_kubernetes(config, options, &kubernetes)
+    zkd_runtime::runtime::serve_in_kubernetes(config, options, &kubernetes)
 }
 
 fn parse_object_name(text: &str) -> Result<String, &'static str> {

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use zkd::error::ExitStatus;
-use zkd::status::format_date;
-use zkd::storage::{self, Disk, ReadOnlyDisk, SalvagedSnapshot, StorageError};
-use zkd::tree::{DataTree, NodeRef};
+use zkd_replication::storage::{self, Disk, ReadOnlyDisk, SalvagedSnapshot, StorageError};
+use zkd_runtime::status::format_date;
+use zkd_state::tree::{DataTree, NodeRef};
 
 use super::{CommandError, data_dirs, format, print_stderr};
 

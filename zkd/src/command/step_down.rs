@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use zkd::config::Config;
-use zkd::config_files::{self, LoadMode};
 use zkd::error::ExitStatus;
+use zkd_config::config::Config;
+use zkd_runtime::config_files::{self, LoadMode};
 
 use super::admin_client::{AdminError, call_local};
 use super::data_dirs::VERSION_DIR;

@@ -4,7 +4,7 @@
 
 use std::cmp::Ordering;
 
-use zkd::tree::{DataTree, NodeRef};
+use zkd_state::tree::{DataTree, NodeRef};
 
 /// Cursor that yields the znodes of a subtree in path order. It reuses one path buffer.
 pub(super) struct SubtreeWalk<'a> {

@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, StdoutLock, Write};
 use serde::{Serialize, Serializer};
 use zkd::path;
 use zkd::record::data::Acl;
-use zkd::tree::EphemeralKind;
+use zkd_state::tree::EphemeralKind;
 
 use super::format;
 

@@ -9,6 +9,3 @@ pub mod pipeline;
 pub mod quorum;
 pub mod session;
 pub mod tree;
-
-use zkd_config::config;
-use zkd_proto::{error, event, ids, jute, path, planted, prng, record, time, watch};

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
-use zkd::storage::RealDisk;
+use zkd_replication::storage::RealDisk;
 
 use super::{await_running_commands, text, zkd};
 

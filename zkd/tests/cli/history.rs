@@ -14,8 +14,8 @@ use zkd::record::persistence::FileHeader;
 use zkd::record::txn::{
     CloseSessionTxn, CreateTxn, DeleteTxn, Txn, TxnDigest, TxnHeader, TxnRecord,
 };
-use zkd::storage::{Compression, RealDisk, SnapshotWriter};
-use zkd::tree::{DataTree, SnapshotCursor};
+use zkd_replication::storage::{Compression, RealDisk, SnapshotWriter};
+use zkd_state::tree::{DataTree, SnapshotCursor};
 
 use super::{await_running_commands, text, zkd};
 

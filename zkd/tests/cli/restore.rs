@@ -8,7 +8,7 @@ use std::process::{Command, Output};
 
 use nix::unistd::Uid;
 use tempfile::TempDir;
-use zkd::storage::RealDisk;
+use zkd_replication::storage::RealDisk;
 
 use super::files::{run, server_dir};
 use super::{RUNNING_COMMANDS, text};

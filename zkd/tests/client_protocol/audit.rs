@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
 use zkd::event::ServerState;
-use zkd::pipeline::{Delivery, PrepOptions, Request, ServerOptions};
 use zkd::record::opcode::OpCode;
+use zkd_state::pipeline::{Delivery, PrepOptions, Request, ServerOptions};
 
 use crate::harness::*;
 use crate::keeper::{self, CREATE_IF_NOT_EXISTS, REMOVE_RECURSIVE, TRY_REMOVE};

@@ -1,14 +1,14 @@
 //! Tests authentication (credentials, SASL, enforced schemes) and ACL checks.
 
-use zkd::auth::sasl::kerberos::{self, GssOutcome};
-use zkd::auth::sasl::{self, Mechanism, SaslConfig, digest_md5};
-use zkd::auth::{AuthConfig, IDENTITIES_MAX, IDENTITY_BYTES_MAX};
-use zkd::config::{Scheme, Schemes, Secret};
 use zkd::jute::Reader;
-use zkd::pipeline::{PrepOptions, ServerOptions};
 use zkd::record::data::{Acl, Id, perms};
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::Txn;
+use zkd_config::config::{Scheme, Schemes, Secret};
+use zkd_state::auth::sasl::kerberos::{self, GssOutcome};
+use zkd_state::auth::sasl::{self, Mechanism, SaslConfig, digest_md5};
+use zkd_state::auth::{AuthConfig, IDENTITIES_MAX, IDENTITY_BYTES_MAX};
+use zkd_state::pipeline::{PrepOptions, ServerOptions};
 
 use crate::harness::*;
 
@@ -446,7 +446,7 @@ fn identities_per_connection_are_limited() {
 
 /// Returns credentials whose identity takes `bytes` of memory.
 fn credentials_of_size(bytes: usize) -> Vec<u8> {
-    let fixed = size_of::<Id>() + "digest".len() + zkd::auth::digest_id(":p").len();
+    let fixed = size_of::<Id>() + "digest".len() + zkd_state::auth::digest_id(":p").len();
     auth(
         "digest",
         Some(format!("{}:p", "u".repeat(bytes - fixed)).as_bytes()),
@@ -519,7 +519,7 @@ fn identities_count_toward_each_request_in_flight() {
 
 #[test]
 fn reconfig_requires_write_access_to_config_znode() {
-    let rules = zkd::quorum::ReconfigRules {
+    let rules = zkd_state::quorum::ReconfigRules {
         standalone_enabled: false,
         multi_address_enabled: false,
     };
@@ -534,7 +534,7 @@ fn reconfig_requires_write_access_to_config_znode() {
     let mut reconfig = request(s.session(c), 1, OpCode::Reconfig, &[0xff; 20]);
     for scheme in ["digest", "super"] {
         reconfig.ids = [Id::new(scheme, "")].into();
-        let validate = |_, _: &_| Ok(zkd::quorum::View::parse("server.1=a:1:2;3").unwrap());
+        let validate = |_, _: &_| Ok(zkd_state::quorum::View::parse("server.1=a:1:2;3").unwrap());
         let tree = s.server.tree().read();
         let (record, next) =
             s.prep

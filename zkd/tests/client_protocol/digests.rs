@@ -2,10 +2,10 @@
 
 use zkd::event::ServerState;
 use zkd::ids::{SessionId, Xid, Zxid};
-use zkd::pipeline::{Delivery, ServerOptions, ZkServer};
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::{CreateSessionTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
-use zkd::time::{Instant, Now};
+use zkd_proto::time::{Instant, Now};
+use zkd_state::pipeline::{Delivery, ServerOptions, ZkServer};
 
 fn session_txn(zxid: i64, tree_digest: i64) -> Delivery {
     Delivery::Txn(TxnRecord {

@@ -1,8 +1,8 @@
 //! Tests that a multi sends each watcher the same events as its operations do one by one.
 
-use zkd::prng::Prng;
 use zkd::record::data::{Acl, Id, perms};
 use zkd::record::opcode::OpCode;
+use zkd_proto::prng::Prng;
 
 use crate::harness::*;
 

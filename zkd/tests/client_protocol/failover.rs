@@ -1,9 +1,9 @@
 //! Tests client connections during failover: which responses they receive and when they are closed.
 
 use zkd::ids::{ServerId, Zxid};
-use zkd::pipeline::{Delivery, PrepOptions, ServerOptions, session_move};
 use zkd::record::opcode::OpCode;
-use zkd::tree::DataTree;
+use zkd_state::pipeline::{Delivery, PrepOptions, ServerOptions, session_move};
+use zkd_state::tree::DataTree;
 
 use crate::harness::*;
 

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use zkd::ids::{SessionId, Zxid};
 use zkd::jute::{Reader, Record, Writer};
-use zkd::pipeline::{Delivery, PrepOptions, ServerOptions};
 use zkd::record::data::{Acl, Stat};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::*;
 use zkd::record::txn::{Txn, TxnRecord};
-use zkd::time::{Instant, Now};
+use zkd_proto::time::{Instant, Now};
+use zkd_state::pipeline::{Delivery, PrepOptions, ServerOptions};
 
 use crate::harness::*;
 
@@ -236,7 +236,7 @@ fn replayed_apache_session_gives_same_txns_and_responses() {
     let mut s = TestServer::with(ServerOptions::default(), prep);
     let session = SessionId(0x0100_0013_5726_0000);
     // Apache derived the session id from this clock value.
-    s.server = zkd::pipeline::ZkServer::new(ServerOptions::default(), Instant(0x13_5726));
+    s.server = zkd_state::pipeline::ZkServer::new(ServerOptions::default(), Instant(0x13_5726));
     s.server.start_serving(zkd::event::ServerState::Standalone);
     s.zxid = Zxid(0x1_0000_0000);
 
@@ -293,18 +293,18 @@ fn replayed_observer_session_gives_same_txns() {
     };
     let mut s = TestServer::with(ServerOptions::default(), prep);
     let mut by_xid = BTreeMap::new();
-    let mut ids = zkd::auth::initial_ids("127.0.0.1".parse().unwrap());
+    let mut ids = zkd_state::auth::initial_ids("127.0.0.1".parse().unwrap());
     for bytes in &requests[1..] {
         let int_at = |at: usize| i32::from_be_bytes(bytes[at..at + 4].try_into().unwrap());
         let (xid, op) = (int_at(4), OpCode::from_code(int_at(8)).unwrap());
         if op == OpCode::Auth {
             let packet = AuthPacket::from_slice(&bytes[12..]).unwrap();
-            let more = zkd::auth::authenticate(
+            let more = zkd_state::auth::authenticate(
                 packet.scheme.as_deref(),
                 packet.auth.as_deref(),
-                &zkd::auth::AuthConfig::default(),
+                &zkd_state::auth::AuthConfig::default(),
             );
-            ids = zkd::auth::merge_ids(&ids, more.unwrap());
+            ids = zkd_state::auth::merge_ids(&ids, more.unwrap());
         }
         by_xid.insert(xid, (op, bytes[12..].to_vec(), ids.clone()));
     }

@@ -1,11 +1,11 @@
 //! Tests the connect handshake: creating, resuming and rejecting sessions.
 
-use zkd::auth::session_password;
-use zkd::config::FourLetterWord;
 use zkd::event::ServerState;
 use zkd::ids::{ServerId, SessionId, Zxid};
-use zkd::pipeline::{PrepOptions, ReadInterest, ServerOptions};
 use zkd::record::opcode::OpCode;
+use zkd_config::config::FourLetterWord;
+use zkd_state::auth::session_password;
+use zkd_state::pipeline::{PrepOptions, ReadInterest, ServerOptions};
 
 use crate::harness::*;
 
@@ -338,7 +338,7 @@ fn four_letter_words_are_recognized_when_split_or_with_newline() {
 
 struct NoopWaker;
 
-impl zkd::pipeline::Waker for NoopWaker {
+impl zkd_state::pipeline::Waker for NoopWaker {
     fn wake(&self) {}
 }
 

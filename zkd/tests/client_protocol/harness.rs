@@ -9,19 +9,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::{Bytes, BytesMut};
-use zkd::auth::sasl::kerberos::GssOutcome;
 use zkd::event::ServerState;
 use zkd::ids::{ConnId, SessionId, Xid, Zxid};
 use zkd::jute::{Reader, Record, Writer};
-use zkd::pipeline::{
-    Delivery, DriverSubmission, Origin, Prep, PrepOptions, ReadInterest, Request, ServerCnxn,
-    ServerOptions, Waker, ZkServer,
-};
 use zkd::record::data::{Acl, Stat};
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::TxnRecord;
-use zkd::session::{Owner, SessionTracker};
-use zkd::time::{Instant, Now};
+use zkd_proto::time::{Instant, Now};
+use zkd_state::auth::sasl::kerberos::GssOutcome;
+use zkd_state::pipeline::{
+    Delivery, DriverSubmission, Origin, Prep, PrepOptions, ReadInterest, Request, ServerCnxn,
+    ServerOptions, Waker, ZkServer,
+};
+use zkd_state::session::{Owner, SessionTracker};
 
 /// Waker that only counts its calls, because the harness polls every connection anyway.
 #[derive(Default)]
@@ -146,7 +146,7 @@ impl TestServer {
         let client = self.accept();
         let connect = Connect {
             session,
-            password: Some(zkd::auth::session_password(session).to_vec()),
+            password: Some(zkd_state::auth::session_password(session).to_vec()),
             ..Connect::default()
         };
         self.send(client, &connect_frame(&connect));
@@ -672,7 +672,7 @@ pub(crate) fn request(session: SessionId, cxid: i32, op: OpCode, payload: &[u8])
         cxid: Xid(cxid),
         op,
         payload: Bytes::copy_from_slice(payload),
-        ids: zkd::auth::initial_ids("127.0.0.1".parse().unwrap()),
+        ids: zkd_state::auth::initial_ids("127.0.0.1".parse().unwrap()),
         origin: Origin::Local(ConnId(0)),
     }
 }

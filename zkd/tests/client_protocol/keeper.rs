@@ -6,10 +6,10 @@ mod routing;
 
 use zkd::error::ErrorCode::{self, *};
 use zkd::jute::{Reader, Record};
-use zkd::pipeline::{Delivery, PrepOptions, ServerOptions};
 use zkd::record::data::{Acl, Stat, perms};
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::Txn;
+use zkd_state::pipeline::{Delivery, PrepOptions, ServerOptions};
 
 use crate::harness::*;
 

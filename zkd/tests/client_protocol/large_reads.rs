@@ -2,9 +2,9 @@
 
 use zkd::ids::Zxid;
 use zkd::jute::Reader;
-use zkd::pipeline::{Delivery, PrepOptions, ServerOptions};
 use zkd::record::data::Acl;
 use zkd::record::opcode::OpCode;
+use zkd_state::pipeline::{Delivery, PrepOptions, ServerOptions};
 
 use crate::harness::*;
 

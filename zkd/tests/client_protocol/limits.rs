@@ -1,12 +1,12 @@
 //! Tests size limits: oversized transactions, sessions with many ephemerals, and counter overflow.
 
-use zkd::auth::session_password;
 use zkd::ids::{SessionId, Xid};
 use zkd::jute::{Reader, Record};
-use zkd::pipeline::{Delivery, PrepOptions, Request, ServerOptions};
 use zkd::record::data::{Acl, Id};
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::{CreateTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
+use zkd_state::auth::session_password;
+use zkd_state::pipeline::{Delivery, PrepOptions, Request, ServerOptions};
 
 use crate::harness::*;
 

@@ -1,8 +1,8 @@
 //! Tests local sessions, which exist only on the server that created them.
 
 use zkd::ids::{SessionId, Zxid};
-use zkd::pipeline::{PrepOptions, ServerOptions};
 use zkd::record::opcode::OpCode;
+use zkd_state::pipeline::{PrepOptions, ServerOptions};
 
 use crate::harness::*;
 

@@ -1,10 +1,10 @@
 //! Tests malformed input: the server does not panic, closes the connection if needed, and keeps
 //! serving other clients.
 
-use zkd::pipeline::{PrepOptions, ServerOptions};
-use zkd::prng::Prng;
 use zkd::record::data::{Acl, Id};
 use zkd::record::opcode::OpCode;
+use zkd_proto::prng::Prng;
+use zkd_state::pipeline::{PrepOptions, ServerOptions};
 
 use crate::harness::*;
 

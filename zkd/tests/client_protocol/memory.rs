@@ -1,7 +1,7 @@
 //! Tests backpressure for large responses and slow clients: pausing reads and eviction.
 
-use zkd::pipeline::CloseReason;
 use zkd::record::opcode::OpCode;
+use zkd_state::pipeline::CloseReason;
 
 use crate::harness::*;
 

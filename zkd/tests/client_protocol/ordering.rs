@@ -1,8 +1,8 @@
 //! Tests the order of a connection's responses, including reads queued after its own writes.
 
 use zkd::ids::SessionId;
-use zkd::pipeline::{PrepOptions, ServerOptions};
 use zkd::record::opcode::OpCode;
+use zkd_state::pipeline::{PrepOptions, ServerOptions};
 
 use crate::harness::*;
 
@@ -350,7 +350,7 @@ fn connection_is_woken_once_per_batch_and_on_expiry() {
     s.send(c, &frame(1, 5, &set_data("/", b"", -1)).repeat(3));
     s.commit(3);
     assert_eq!(s.take_wakeups(c), 1);
-    s.inject(&zkd::pipeline::Request::expire_session_request(
+    s.inject(&zkd_state::pipeline::Request::expire_session_request(
         s.session(c),
     ));
     s.commit(1);

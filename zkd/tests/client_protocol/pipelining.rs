@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use zkd::pipeline::{PrepOptions, ServerOptions};
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
+use zkd_state::pipeline::{PrepOptions, ServerOptions};
 
 use crate::harness::*;
 use crate::malformed_input::random_request;

@@ -1,10 +1,10 @@
 //! Tests what a connection can do to a session that it has resumed.
 
-use zkd::auth::{digest_id, session_password};
 use zkd::ids::SessionId;
-use zkd::pipeline::CloseReason;
 use zkd::record::data::{Acl, Id, perms};
 use zkd::record::opcode::OpCode;
+use zkd_state::auth::{digest_id, session_password};
+use zkd_state::pipeline::CloseReason;
 
 use crate::harness::*;
 

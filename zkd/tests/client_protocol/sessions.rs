@@ -1,10 +1,10 @@
 //! Tests the session lifecycle: expiry, close and moves between servers.
 
-use zkd::auth::session_password;
 use zkd::ids::{ServerId, SessionId};
-use zkd::pipeline::{Origin, Request};
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::{ErrorTxn, Txn};
+use zkd_state::auth::session_password;
+use zkd_state::pipeline::{Origin, Request};
 
 use crate::harness::*;
 
@@ -118,7 +118,7 @@ fn write_on_moved_session_closes_connection_without_response() {
         let c = s.connect();
         let session = s.session(c);
         // The client has reconnected to a learner.
-        let owner = zkd::session::Owner::Learner(ServerId(5));
+        let owner = zkd_state::session::Owner::Learner(ServerId(5));
         assert!(s.tracker.reattach(session, 10_000, owner, s.now.instant));
         assert_eq!(
             s.err(c, OpCode::Exists, &path_watch("/", false)),
@@ -146,7 +146,7 @@ fn write_on_moved_session_closes_connection_without_response() {
 fn close_session_needs_no_ownership() {
     let mut s = TestServer::new();
     let c = s.connect();
-    let link = zkd::session::Owner::Learner(ServerId(5));
+    let link = zkd_state::session::Owner::Learner(ServerId(5));
     s.tracker
         .reattach(s.session(c), 10_000, link, s.now.instant);
     assert_eq!(s.err(c, OpCode::CloseSession, b""), 0);

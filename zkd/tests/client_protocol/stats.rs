@@ -1,9 +1,9 @@
 //! Checks the statistics behind `srvr`, `cons` and `mntr` against a client's actual traffic.
 
 use zkd::ids::{SessionId, Zxid};
-use zkd::metrics::Value;
-use zkd::pipeline::{Latency, PrepOptions, ServerOptions};
 use zkd::record::opcode::OpCode;
+use zkd_state::metrics::Value;
+use zkd_state::pipeline::{Latency, PrepOptions, ServerOptions};
 
 use crate::harness::*;
 

@@ -3,9 +3,9 @@
 
 use zkd::ids::{ServerId, SessionId};
 use zkd::jute::Reader;
-use zkd::pipeline::{Origin, Request};
 use zkd::record::opcode::OpCode;
-use zkd::session::Owner;
+use zkd_state::pipeline::{Origin, Request};
+use zkd_state::session::Owner;
 
 use crate::harness::*;
 

@@ -11,13 +11,13 @@ use bytes::BytesMut;
 use zkd::event::ServerState;
 use zkd::ids::{ConnId, Zxid};
 use zkd::jute::{Reader, Record};
-use zkd::pipeline::{
-    Delivery, DriverSubmission, Prep, PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer,
-};
 use zkd::record::data::Stat;
 use zkd::record::opcode::OpCode;
-use zkd::session::SessionTracker;
-use zkd::time::{Instant, Now};
+use zkd_proto::time::{Instant, Now};
+use zkd_state::pipeline::{
+    Delivery, DriverSubmission, Prep, PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer,
+};
+use zkd_state::session::SessionTracker;
 
 use crate::harness::*;
 
@@ -207,7 +207,7 @@ fn takeover_waits_until_old_requests_are_submitted() {
     let session = old.session();
     let resume = connect_frame(&Connect {
         session,
-        password: Some(zkd::auth::session_password(session).to_vec()),
+        password: Some(zkd_state::auth::session_password(session).to_vec()),
         ..Connect::default()
     });
     thread::scope(|scope| {

@@ -1,10 +1,10 @@
 //! Tests throttling under overload: which requests wait, which are rejected, and the effect on
 //! other clients.
 
-use zkd::config::ThrottleConfig;
 use zkd::ids::SessionId;
-use zkd::pipeline::{PrepOptions, ServerOptions};
 use zkd::record::opcode::OpCode;
+use zkd_config::config::ThrottleConfig;
+use zkd_state::pipeline::{PrepOptions, ServerOptions};
 
 use crate::harness::*;
 

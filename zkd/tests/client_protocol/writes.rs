@@ -2,10 +2,10 @@
 
 use zkd::ids::SessionId;
 use zkd::jute::{Reader, Record};
-use zkd::pipeline::{Delivery, PrepOptions, ServerOptions};
 use zkd::record::data::{Acl, Id, Stat, perms};
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::{SetDataTxn, Txn, TxnHeader, TxnRecord};
+use zkd_state::pipeline::{Delivery, PrepOptions, ServerOptions};
 
 use crate::harness::*;
 
@@ -385,12 +385,14 @@ fn container_is_deleted_only_after_its_last_child() {
     assert_eq!(reap(&s), ["/c"]);
     // A container survives if it gains a child before its deletion is prepared.
     s.create(c, "/c/y");
-    s.inject(&zkd::pipeline::Request::reap_znode_request("/c"));
+    s.inject(&zkd_state::pipeline::Request::reap_znode_request("/c"));
     s.stat(c, "/c");
     assert_eq!(s.err(c, OpCode::Delete, &path_version("/c/y", -1)), 0);
-    s.inject(&zkd::pipeline::Request::reap_znode_request("/c"));
-    s.inject(&zkd::pipeline::Request::reap_znode_request("/plain"));
-    s.inject(&zkd::pipeline::Request::reap_znode_request("/missing"));
+    s.inject(&zkd_state::pipeline::Request::reap_znode_request("/c"));
+    s.inject(&zkd_state::pipeline::Request::reap_znode_request("/plain"));
+    s.inject(&zkd_state::pipeline::Request::reap_znode_request(
+        "/missing",
+    ));
     assert_eq!(s.err(c, OpCode::Exists, &path_watch("/c", false)), -101);
     s.stat(c, "/plain");
 }

@@ -15,10 +15,9 @@ mod harness;
 use std::collections::BTreeSet;
 use std::fs;
 
-use zkd::event::{PeerEvent, SyncMode};
-
 use files::{Damage, FileKind, OlderCopies};
 use harness::{Ensemble, Node};
+use zkd::event::{PeerEvent, SyncMode};
 
 const SETTINGS: &str = "preAllocSize=64\nsnapshotSizeFactor=-1\nskipACL=yes";
 

@@ -3,14 +3,13 @@
 
 mod targets;
 
-use std::fs;
-use std::panic;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, panic};
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 /// Boundary values that tend to break arithmetic and length checks.
 const BOUNDARY_VALUES: [i64; 6] = [0, -1, 1 << 32, i64::MAX, i64::MIN, 0x7fff_ffff];

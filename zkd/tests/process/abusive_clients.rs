@@ -4,13 +4,13 @@
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use zkd::auth::{IDENTITIES_MAX, IDENTITY_BYTES_MAX};
 use zkd::ids::Xid;
 use zkd::jute::{Record, Writer};
-use zkd::prng::Prng;
 use zkd::record::data::{Acl, Id, perms};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::MultiHeader;
+use zkd_proto::prng::Prng;
+use zkd_state::auth::{IDENTITIES_MAX, IDENTITY_BYTES_MAX};
 
 use crate::client::Client;
 use crate::harness::Node;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use serde_json::Value;
-use zkd::storage::{ReadOnlyDisk, read_snapshot};
+use zkd_replication::storage::{ReadOnlyDisk, read_snapshot};
 
 use crate::harness::{ADMIN_PORT, Ensemble, Node, WAIT_TIMEOUT};
 

@@ -6,9 +6,9 @@ use std::net::{Shutdown, TcpStream};
 
 use zkd::ids::{Epoch, Zxid};
 use zkd::jute::{Reader, Record, Writer};
-use zkd::prng::Prng;
 use zkd::record::opcode::OpCode;
 use zkd::record::quorum::{QuorumPacket, packet};
+use zkd_proto::prng::Prng;
 
 use crate::client::{connect_request, dial, frame, read_to_close};
 use crate::harness::{ELECTION_PORT, Ensemble, Node, QUORUM_PORT};

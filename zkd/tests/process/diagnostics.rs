@@ -195,7 +195,12 @@ fn a_follower_ends_the_session_of_another_followers_client() {
         created.ok().filter(|response| response.err == 0)?;
         let session = holder.session.to_string();
         let result = std::thread::scope(|scope| {
-            scope.spawn(|| while holder.call(OpCode::Sync, zkd::pipeline::SYNC_ROOT).is_ok() {});
+            scope.spawn(|| {
+                while holder
+                    .call(OpCode::Sync, zkd_state::pipeline::SYNC_ROOT)
+                    .is_ok()
+                {}
+            });
             zkd(&["end-session", &session, &member])
         });
         is_ended_by_command(&mut ensemble.nodes[leader], &session).then_some((session, result))
@@ -226,7 +231,10 @@ fn a_standalone_server_disconnects_the_client_and_rejects_its_reconnect() {
         let session = holder.session.to_string();
         let result = std::thread::scope(|scope| {
             let command = scope.spawn(|| zkd(&["end-session", &session, &address]));
-            while holder.call(OpCode::Sync, zkd::pipeline::SYNC_ROOT).is_ok() {}
+            while holder
+                .call(OpCode::Sync, zkd_state::pipeline::SYNC_ROOT)
+                .is_ok()
+            {}
             let resumed = Client::reattach(&address, &holder).unwrap();
             (resumed, command.join().unwrap().0)
         });

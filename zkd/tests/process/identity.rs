@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use crate::data_state::{status, zkd};
 use crate::harness::{CLIENT_PORT, ELECTION_PORT, ENSEMBLE_TIMEOUTS, Ensemble, Node, QUORUM_PORT};

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use zkd::config::Membership;
+use zkd_config::config::Membership;
 
 use self::api::Objects;
 use crate::client::Client;

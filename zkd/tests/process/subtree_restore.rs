@@ -1,10 +1,9 @@
 //! Tests `zkd tree restore`, `zkd tree import` and `zkd du` against a running server.
 
-use std::fs;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
-use std::thread;
+use std::{fs, thread};
 
 use zkd::record::opcode::OpCode;
 

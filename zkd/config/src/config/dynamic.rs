@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn static_text_removes_only_member_lines() {
-        let mut mine = ServerSpec::parse(crate::ids::ServerId(1), "a:1:2;2181").unwrap();
+        let mut mine = ServerSpec::parse(zkd_proto::ids::ServerId(1), "a:1:2;2181").unwrap();
         let text = "\u{feff}server.1=a:\\\r\n 1:2\r\n# server.9 was here\r\nclientPort 2181\r\ndataDir = /d\r\n  weight.1:1";
         let once = rewrite_static_config(text, "/c/z.dynamic.1", &mine);
         assert_eq!(

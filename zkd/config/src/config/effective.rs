@@ -7,8 +7,7 @@ use std::fmt::Write as _;
 
 use super::error::SourceLocation;
 use super::properties::{Property, escaped};
-use super::settings;
-use super::{Config, unknown_keys};
+use super::{Config, settings, unknown_keys};
 
 /// Whether a configuration line is used, or why it is ignored.
 #[derive(Clone, Debug, PartialEq, Eq)]

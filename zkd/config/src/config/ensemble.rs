@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use crate::ids::ServerId;
+use zkd_proto::ids::ServerId;
 
 use super::error::{ConfigError, ConfigWarning, Problem, SourceLocation};
 use super::membership::{

@@ -492,8 +492,9 @@ fn is_word_char(c: char) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::prng::Prng;
+
     use super::*;
-    use crate::prng::Prng;
 
     fn parse_error(text: &str) -> String {
         Jaas::parse(text, "jaas.conf").unwrap_err().to_string()

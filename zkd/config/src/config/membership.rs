@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::ids::ServerId;
+use zkd_proto::ids::ServerId;
 
 use super::error::{ConfigError, Problem, SourceLocation};
 use super::properties::{self, Property};
@@ -719,7 +719,7 @@ mod tests {
 
     #[test]
     fn garbage_from_a_peer_never_panics() {
-        let mut prng = crate::prng::Prng::new(7);
+        let mut prng = zkd_proto::prng::Prng::new(7);
         let alphabet: Vec<char> = "server.1=[]:|;,\\u0\nparticipant".chars().collect();
         for _ in 0..20_000 {
             let length = prng.below(40);

@@ -32,22 +32,18 @@ mod unsupported;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use crate::ids::ServerId;
-
 pub use auth_to_local::AuthToLocalRules;
 pub use client::ClientSettings;
 pub use dynamic::{dynamic_file_name, dynamic_file_version, dynamic_text, rewrite_static_config};
 pub use effective::{ConfigLine, LineStatus, without_secrets};
-pub use env::{ContainerEnvConfig, EnvLookup, jvm_flags};
-pub use env::{client_flags, system_properties};
+pub use env::{ContainerEnvConfig, EnvLookup, client_flags, jvm_flags, system_properties};
 pub use error::{ConfigError, ConfigWarning, Problem, SourceLocation};
 pub use four_letter::{FourLetterWord, Whitelist};
 pub use jaas::{Jaas, KerberosLogin, KerberosSource, LoginModule};
 pub use launch::{
-    DEBIAN_FLAGS_VARIABLE, FLAG_VARIABLES, ProcessSettings, ServerLaunch, compare_flags,
-    flags_error, split_jvm_arguments,
+    DEBIAN_FLAGS_VARIABLE, FLAG_VARIABLES, FlagDifference, ProcessSettings, ServerLaunch,
+    compare_flags, flags_error, script_flags, split_jvm_arguments,
 };
-pub use launch::{FlagDifference, script_flags};
 pub use launch_inputs::LaunchInput;
 pub use membership::{
     LearnerType, Membership, ServerAddress, ServerSpec, bracket_host, canonical_host,
@@ -63,6 +59,7 @@ pub use settings::features::FeatureConfig;
 pub use settings::kerberos::KerberosSettings;
 pub use settings::quorum_auth::QuorumAuth;
 pub use settings::tls::{CIPHER_SUITES, ClientAuth, StoreFile, TlsConfig, TlsSettings};
+use zkd_proto::ids::ServerId;
 pub use zkd_proto::sasl::Secret;
 
 /// Compression method of a snapshot file.

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use super::{data::Id, record};
+use super::data::Id;
+use super::record;
 use crate::ids::Zxid;
 
 record! {

@@ -19,11 +19,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use hashbrown::HashMap;
 
-use crate::ids::ConnId;
-use crate::path::PathLengths;
-
 use self::paths::{PathSlot, PathTable};
 use self::watchers::Registration;
+use crate::ids::ConnId;
+use crate::path::PathLengths;
 
 /// Type of a watch event. The discriminant is its code in a `WatcherEvent`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::iter;
 
-use crate::ids::ConnId;
-
 use super::DATA_TABLE;
+use crate::ids::ConnId;
 
 /// One connection's watches on one path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,18 +12,18 @@
 use std::io;
 
 use serde::{Deserialize, Serialize};
+use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::log::warn;
+use zkd_proto::prng::Prng;
+use zkd_state::data_state::{DataReason, DataStatus, are_different_ids};
+use zkd_state::quorum::Roster;
+use zkd_state::tree::DataTree;
 
 use super::{DataDirs, SetAside, StartSettings, checked_json};
-use crate::data_state::{DataReason, DataStatus, are_different_ids};
 use crate::identity::{RestoreOrigin, is_ensemble_id, shorten_restore_name};
-use crate::ids::{ServerId, Zxid};
-use crate::prng::Prng;
-use crate::quorum::Roster;
 use crate::storage::disk::{read_full, write_atomically};
 use crate::storage::spare_log::{self, WithSpareLog};
 use crate::storage::{Dir, Disk, DiskFile, IDENTITY_FILE, StorageError, floor, spare_snapshot};
-use crate::tree::DataTree;
 use crate::zab::Write;
 
 /// Size in bytes above which a file is invalid. A record has one path and a few short names.
@@ -584,8 +584,8 @@ mod tests {
         let read = || IdentityFiles::read(&dirs, &StartSettings::default());
         write_atomically(&dirs.disk, Dir::Snap, "snapshot.7", |_| Ok(())).unwrap();
         for (last, write, is_kept) in [
-            (7, Write::CurrentEpoch(crate::ids::Epoch(2)), true),
-            (8, Write::CurrentEpoch(crate::ids::Epoch(2)), false),
+            (7, Write::CurrentEpoch(zkd_proto::ids::Epoch(2)), true),
+            (8, Write::CurrentEpoch(zkd_proto::ids::Epoch(2)), false),
             (7, Write::TruncateLog(Zxid(6)), false),
             (7, Write::Snapshot(Zxid(9)), false),
         ] {

@@ -1,6 +1,6 @@
 //! Starts and stops a server's database, for the runtime and the simulator alike.
 //!
-//! [`Database::open`] collects the facts for [`crate::data_state`], and acts on its verdict.
+//! [`Database::open`] collects the facts for [`zkd_state::data_state`], and acts on its verdict.
 //! [`Upkeep`] decides on the snapshots of the running server, and [`IdentityFiles`] records who
 //! wrote the directories. Threads and timers belong to the driver.
 
@@ -12,26 +12,28 @@ mod upkeep;
 
 use std::io::ErrorKind;
 
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
 use zkd_proto::log;
+use zkd_state::data_state::{
+    ClientWrites, DataReason, DataReport, DataStatus, ProtectedData, StartFacts, VoterRecord,
+    has_no_client_changes,
+};
+use zkd_state::tree::DataTree;
 
 pub use self::identity_files::{
     IdentityFiles, IdentityRecord, remove_roster, restored_ensemble_id,
 };
 pub use self::set_aside::{SetAside, replace_database};
-pub use self::upkeep::{COMMIT_WAIT_MAX_MS, FILE_CHECK_INTERVAL_MS, SNAPSHOT_RETRY_MS};
-pub use self::upkeep::{SnapshotActivity, SnapshotPlan, Upkeep};
-use crate::data_state::{
-    ClientWrites, DataReason, DataReport, DataStatus, ProtectedData, StartFacts, VoterRecord,
-    has_no_client_changes,
+pub use self::upkeep::{
+    COMMIT_WAIT_MAX_MS, FILE_CHECK_INTERVAL_MS, SNAPSHOT_RETRY_MS, SnapshotActivity, SnapshotPlan,
+    Upkeep,
 };
-use crate::ids::{Epoch, ServerId, Zxid};
 use crate::storage::offline::list_snapshots;
 use crate::storage::salvage::{self, ReadMode};
 use crate::storage::{
     Dir, Disk, DiskFile, IntegrityError, RecoveredData, RecoveryNote, Storage, StorageError,
     StorageOptions, purge, purge_for_space,
 };
-use crate::tree::DataTree;
 
 /// The directories of one server.
 #[derive(Clone, Debug)]

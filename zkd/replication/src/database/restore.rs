@@ -7,13 +7,14 @@
 //! `dataDir/restored-ids` therefore lists the id of each restore. An id leaves the list only if
 //! its database is set aside exactly as it was restored.
 
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_state::tree::DataTree;
+
 use super::identity_files::{has_file, store_restored_id};
 use super::{DataDirs, IdentityFiles, SetAside, StartSettings, discard_except};
-use crate::ids::{Epoch, Zxid};
 use crate::storage::disk::{read_full, write_atomically};
 use crate::storage::offline::list_snapshots;
 use crate::storage::{Dir, Disk, DiskFile, StorageError, backup, salvage, spare_log};
-use crate::tree::DataTree;
 
 /// The file in `dataDir` that lists the ensemble ids of restores, one on each line.
 const RESTORED_IDS_FILE: &str = "restored-ids";

@@ -1,7 +1,8 @@
 //! Tests starts from damaged directories.
 
+use zkd_proto::prng::Prng;
+
 use super::*;
-use crate::prng::Prng;
 use crate::storage::DiskFile;
 use crate::storage::disk::write_atomically;
 use crate::storage::faulty_disk::FaultyDisk;

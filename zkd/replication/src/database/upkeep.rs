@@ -4,14 +4,14 @@
 //! the start of its epoch (`ZooKeeperServer.loadData`). Whenever it does not, a snapshot is taken in
 //! the background: after a start, an election, an abandoned snapshot or a deletion.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, Zxid};
 use zkd_proto::log;
+use zkd_state::data_state::{DataReason, DataState};
+use zkd_state::pipeline::ZkServer;
 
 use super::set_aside::{SetAside, move_database, outlasts_database};
 use super::{IdentityRecord, StartSettings};
-use crate::data_state::{DataReason, DataState};
-use crate::event::ServerState;
-use crate::ids::{Epoch, Zxid};
-use crate::pipeline::ZkServer;
 use crate::storage::offline::list_snapshots;
 use crate::storage::worker::FuzzySnapshot;
 use crate::storage::{

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::ServerId;
+use zkd_state::quorum::QuorumVerifier;
+
 use super::Vote;
-use crate::event::ServerState;
-use crate::ids::ServerId;
-use crate::quorum::QuorumVerifier;
 
 /// Returns true if `new` is a better vote than `current`: its candidate has weight, and its (peer
 /// epoch, zxid, id) is lexicographically greater (ZOOKEEPER-1419).
@@ -100,9 +101,10 @@ impl Ballots {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::ids::{Epoch, Zxid};
+    use zkd_proto::prng::Prng;
+
     use super::*;
-    use crate::ids::{Epoch, Zxid};
-    use crate::prng::Prng;
 
     fn vote(leader: i64, zxid: i64, round: i64, epoch: i64) -> Vote {
         Vote {

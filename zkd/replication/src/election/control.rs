@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, ServerId};
+use zkd_proto::time::Instant;
+use zkd_state::quorum::View;
+
 use super::timing::ATTEMPT_LIMIT_MS;
 use super::{Election, Reachability, Vote};
-use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId};
-use crate::quorum::View;
-use crate::time::Instant;
 
 impl Election {
     /// Sets the established epoch in the advertised vote (Apache's `updateElectionVote`). All

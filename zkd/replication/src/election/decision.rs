@@ -1,12 +1,13 @@
 //! Ends an election: decides when the quorum's vote is final, and announces the result.
 
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::ids::ServerId;
+use zkd_proto::time::Instant;
+
 use super::ballot::Ballot;
 use super::{
     Election, ElectionPhase, ElectionTimer, LastNotification, Reachability, Vote, VoterState,
 };
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::ServerId;
-use crate::time::Instant;
 
 impl Election {
     /// Decides, or starts the wait for better votes, if the proposal has a quorum in this round.

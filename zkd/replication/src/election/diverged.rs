@@ -11,10 +11,11 @@
 //! No extra field marks these votes: only a diverged vote has a zxid from a later epoch than its
 //! peer epoch.
 
+use zkd_proto::ids::ServerId;
+use zkd_proto::planted::{self, Planted};
+
 use super::ballot::beats;
 use super::{Election, Vote};
-use crate::ids::ServerId;
-use crate::planted::{self, Planted};
 
 impl Election {
     /// Returns true if this server should replace the vote `current` with `vote`.

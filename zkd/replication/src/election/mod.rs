@@ -51,6 +51,11 @@ mod witnesses;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::time::{Instant, TimerTable};
+use zkd_state::quorum::{CoverageRule, MissingWitnesses, QuorumVerifier, VoterFlags};
+
 use self::ballot::{Ballot, Ballots};
 use self::notification::VoteKind;
 pub use self::notification::{Notification, Vote};
@@ -62,10 +67,6 @@ use self::timing::{
 pub use self::timing::{
     FINALIZE_WAIT_MS, NOTIFICATION_INTERVAL_MAX_MS, NOTIFICATION_INTERVAL_MIN_MS,
 };
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::quorum::{CoverageRule, MissingWitnesses, QuorumVerifier, VoterFlags};
-use crate::time::{Instant, TimerTable};
 
 /// Maximum number of non-voters that are remembered and sent the election's result. Further
 /// non-voters get only direct replies.

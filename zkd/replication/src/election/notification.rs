@@ -6,9 +6,9 @@
 
 use std::sync::Arc;
 
-use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::jute::{DecodeError, Reader, Writer};
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::jute::{DecodeError, Reader, Writer};
 
 /// A vote for a candidate, with the candidate's history and the election round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::ServerId;
+use zkd_proto::time::Instant;
+
 use super::notification::VoteKind;
 use super::timing::AVOID_LEADER_MS;
 use super::{Election, Notification, Vote};
-use crate::event::ServerState;
-use crate::ids::ServerId;
-use crate::time::Instant;
 
 /// The conditions that currently keep this server from joining or electing a leader.
 #[derive(Debug, Default)]

@@ -6,11 +6,12 @@
 //! becomes a candidate again if the others have not decided in time. It does not try to predict
 //! that, because a server with a network fault cannot see which of the others are connected.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::ServerId;
+
 use super::notification::VoteKind;
 use super::timing::{FAILED_ATTEMPT_MS, STAND_BACK_MS};
 use super::{Election, ElectionTimer, LastNotification, Notification, Reachability, Vote};
-use crate::event::ServerState;
-use crate::ids::ServerId;
 
 /// Bit of [`Notification::version`]: the sender stands back, but not because of its disk.
 pub(super) const FAST_DISK_BIT: i32 = 1 << 17;

@@ -10,12 +10,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::ServerId;
+use zkd_proto::time::Instant;
+use zkd_state::quorum::QuorumVerifier;
+
 use super::timing::SUSPICION_VALID_MS;
 use super::{Election, Notification};
-use crate::event::ServerState;
-use crate::ids::ServerId;
-use crate::quorum::QuorumVerifier;
-use crate::time::Instant;
 
 /// Bit of [`Notification::version`] that marks a suspicion.
 const SUSPICION_BIT: i32 = 1 << 16;

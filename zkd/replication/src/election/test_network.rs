@@ -8,12 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::prng::Prng;
+use zkd_proto::time::Instant;
+use zkd_state::quorum::QuorumVerifier;
+
 use super::{Election, ElectionConfig, Input, Notification};
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::prng::Prng;
-use crate::quorum::QuorumVerifier;
-use crate::time::Instant;
 
 /// Virtual time in ms after which a role without a quorum or leader is abandoned.
 const JOIN_TIMEOUT_MS: u64 = 2_000;

@@ -7,9 +7,10 @@ mod transcripts;
 
 use std::collections::BTreeSet;
 
+use zkd_proto::prng::Prng;
+
 use super::test_network::{NetworkProfile, TestNetwork};
 use super::*;
-use crate::prng::Prng;
 
 // ---- randomized ensembles ----
 
@@ -619,7 +620,7 @@ fn an_observing_voter_does_not_confirm_a_leader() {
 fn voters_added_by_a_reconfiguration_count() {
     let lines = [1, 4, 5].map(|id| format!("server.{id}=10.0.0.{id}:2888:3888\n"));
     let mut election = looking_election(1, 3);
-    election.reconfigure(&crate::quorum::View::parse(&lines.concat()).unwrap());
+    election.reconfigure(&zkd_state::quorum::View::parse(&lines.concat()).unwrap());
     election.look_for_leader(T0, Zxid::ZERO, Epoch(0));
     for from in [4, 5] {
         let _ = receive(&mut election, T0, from, Looking, vote(5, 2, 0));

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeSet;
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, ServerId};
+
 use super::ballot::{Ballot, beats};
 use super::timing::REJOIN_DELAY_MS;
 use super::{Election, ElectionPhase, Reachability};
-use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId};
 
 impl Election {
     /// Returns true if a quorum has voted in this round and this server is the best candidate so

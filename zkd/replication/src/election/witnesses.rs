@@ -3,9 +3,10 @@
 //! Read-only mode can then start, and a voter that returns with a better history wins at once. Zab
 //! repeats the check, because only there is it safe.
 
+use zkd_state::quorum::{Coverage, CoverageRule, MissingWitnesses, Responses, VoterFlags};
+
 use super::ballot::Ballot;
 use super::{Election, ElectionPhase, Notification};
-use crate::quorum::{Coverage, CoverageRule, MissingWitnesses, Responses, VoterFlags};
 
 /// Bit of [`Notification::version`]: the sender is blank.
 const BLANK_BIT: i32 = 1 << 18;

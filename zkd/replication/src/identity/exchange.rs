@@ -19,15 +19,15 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::ids::{LinkId, Zxid};
 use zkd_proto::log;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_state::data_state::has_no_client_changes;
+use zkd_state::pipeline::ZkServer;
 
 use super::{Identity, SharedIdentity};
-use crate::data_state::has_no_client_changes;
-use crate::ids::{LinkId, Zxid};
 use crate::peer::lease::LEASE_PROBE_SESSION_ID;
 use crate::peer::{Envelope, Input, QuorumPeer};
-use crate::pipeline::ZkServer;
-use crate::record::quorum::{QuorumPacket, packet};
 use crate::zab::leader::LearnerStatus;
 use crate::zab::learner::LearnerKind;
 use crate::zab::{Outgoing, ZabPhase, wire};
@@ -304,7 +304,7 @@ mod tests {
         ] {
             let learner = LearnerStatus {
                 link: LinkId(2),
-                sid: crate::ids::ServerId(2),
+                sid: zkd_proto::ids::ServerId(2),
                 kind,
                 synced: true,
                 votes,

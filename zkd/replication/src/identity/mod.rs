@@ -12,11 +12,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::log;
+use zkd_state::data_state::{DataStatus, RESTORE_MISMATCH_ADVICE, are_different_ids};
 
 pub use self::exchange::{IdentityAction, IdentityExchange};
-use crate::data_state::{DataStatus, RESTORE_MISMATCH_ADVICE, are_different_ids};
-use crate::ids::{ServerId, Zxid};
 
 /// The last bytes of a message with a trailer. Invalid as UTF-8, so no member list ends with them.
 const MAGIC: &[u8] = b"\xffzkd-id\xff";

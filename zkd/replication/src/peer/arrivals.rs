@@ -4,8 +4,9 @@
 //! processed everything that arrived at the sockets. A driver that delivers all input before it
 //! advances the clock, like the simulator, needs none of this.
 
+use zkd_proto::time::Instant;
+
 use super::QuorumPeer;
-use crate::time::Instant;
 
 /// How far the driver has read its sockets.
 #[derive(Default)]

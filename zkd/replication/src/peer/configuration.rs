@@ -13,16 +13,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use zkd_config::config::Membership;
+use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::log;
-
-use crate::config::Membership;
-use crate::ids::{ServerId, Zxid};
-use crate::quorum::{CommittedAndNextViews, ReconfigError, View};
-use crate::record::proto::ReconfigRequest;
-use crate::time::Now;
-use crate::zab::History;
+use zkd_proto::record::proto::ReconfigRequest;
+use zkd_proto::time::Now;
+use zkd_state::quorum::{CommittedAndNextViews, ReconfigError, View};
 
 use super::{PeerCore, QuorumPeer, Role};
+use crate::zab::History;
 
 /// Limit on the number of servers whose differing list is remembered and logged.
 const DIFFERING_PEERS_MAX: usize = 256;

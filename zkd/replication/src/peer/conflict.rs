@@ -5,24 +5,24 @@
 //! operator knows which history to keep. Both are preserved: the quorum keeps serving, and the
 //! single server is quarantined. It neither votes nor follows; after a restart, it compares its
 //! data with the leader's again. A side whose data tree was never written to yields instead.
-//! [`crate::data_state`] has these rules, and this module carries them out.
+//! [`zkd_state::data_state`] has these rules, and this module carries them out.
 //!
 //! Apache's leader keeps such a server out too, but that server wins the next election.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use zkd_proto::ids::{Epoch, ServerId, SessionId, Zxid};
 use zkd_proto::log;
-
-use super::{HistoryDefect, PeerCore, QuorumPeer, WriteBatch};
-pub(super) use crate::data_state::Participation;
-use crate::data_state::{
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+pub(super) use zkd_state::data_state::Participation;
+use zkd_state::data_state::{
     DataReason, DataState, LeaderVerdict, ProtectedData, assess_leader_epoch, has_no_client_changes,
 };
+use zkd_state::tree::DataTree;
+
+use super::{HistoryDefect, PeerCore, QuorumPeer, WriteBatch};
 use crate::election::{Election, Vote};
-use crate::ids::{Epoch, ServerId, SessionId, Zxid};
-use crate::planted::{self, Planted};
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::tree::DataTree;
 use crate::zab::leader::Leader;
 use crate::zab::{Conflict, History, Write, ZabPhase};
 
@@ -499,8 +499,9 @@ fn remedy(sid: ServerId) -> String {
 
 #[cfg(test)]
 mod tests {
+    use zkd_state::data_state::ClientWrites;
+
     use super::*;
-    use crate::data_state::ClientWrites;
 
     #[test]
     fn protected_writes_are_not_truncated_to_an_empty_tree() {

@@ -5,10 +5,11 @@
 
 use std::collections::VecDeque;
 
+use zkd_proto::event::PeerEvent;
+use zkd_state::pipeline::Delivery;
+use zkd_state::quorum::CommittedAndNextViews;
+
 use super::{DriverCommand, Envelope, Input, Ready, StartServing, WriteBatch};
-use crate::event::PeerEvent;
-use crate::pipeline::Delivery;
-use crate::quorum::CommittedAndNextViews;
 use crate::zab::{BatchId, Write};
 
 /// Batches that are not durable yet, oldest first, each with the packets that wait for it.

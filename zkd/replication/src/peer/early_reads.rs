@@ -15,9 +15,10 @@
 //! they wait for the connection's internal `sync` request. Learners with `observerMasterPort` use
 //! neither packet, because the leader cannot distinguish a master from its observers.
 
+use zkd_state::pipeline::DetachedSessions;
+use zkd_state::session::Owner;
+
 use super::{QuorumPeer, Role};
-use crate::pipeline::DetachedSessions;
-use crate::session::Owner;
 
 /// Timeout field of the probe for session moves with which a learner requests READABLE packets. A
 /// leader that supports them sends one for the probe's session id. Other leaders ignore the field.

@@ -8,12 +8,12 @@
 //! Only the leader's memory records the request, so the requester repeats it until the session is
 //! gone. A repetition does not move the deadline. Apache ZooKeeper has no counterpart.
 
+use zkd_proto::ids::SessionId;
 use zkd_proto::log;
+use zkd_proto::time::Now;
+use zkd_state::session::SessionTracker;
 
 use super::{PeerCore, QuorumPeer, Role};
-use crate::ids::SessionId;
-use crate::session::SessionTracker;
-use crate::time::Now;
 
 /// The leader is an Apache ZooKeeper server or an older zkd, which cannot end a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

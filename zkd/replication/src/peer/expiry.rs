@@ -1,9 +1,9 @@
 //! Expiry of empty containers and TTL znodes. Apache counterpart: `ContainerManager`.
 
-use super::{PeerConfig, PeerCore};
-use crate::pipeline::Request;
+use zkd_proto::time::Instant;
+use zkd_state::pipeline::Request;
 
-use crate::time::Instant;
+use super::{PeerConfig, PeerCore};
 
 const MINUTE_MS: u64 = 60_000;
 

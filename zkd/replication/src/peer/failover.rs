@@ -2,7 +2,7 @@
 //! servers always close them.
 //!
 //! Invariant: connections are held only while this server sees every transaction. Each move of a
-//! session to another server is a transaction ([`crate::pipeline::session_move`]), so the server
+//! session to another server is a transaction ([`zkd_state::pipeline::session_move`]), so the server
 //! can detect that a held connection is stale. Otherwise an old write on that connection could be
 //! applied after the session's newer ones.
 //!
@@ -18,13 +18,14 @@
 //! A move to an observer behind a master names the master. That observer therefore takes it for a
 //! move to another server, and does not hold the connection.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, SessionId, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::txn::TxnRecord;
+use zkd_proto::time::Instant;
+use zkd_state::pipeline::Delivery;
+
 use super::{HistoryDefect, PeerCore};
-use crate::event::ServerState;
-use crate::ids::{Epoch, SessionId, Zxid};
-use crate::pipeline::Delivery;
-use crate::planted::{self, Planted};
-use crate::record::txn::TxnRecord;
-use crate::time::Instant;
 use crate::zab::{Proposal, UnappliedTail};
 
 /// Reserved session id that a learner revalidates to find out whether its leader records session

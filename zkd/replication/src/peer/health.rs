@@ -3,16 +3,16 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use zkd_proto::ids::ServerId;
 use zkd_proto::log::{info, warn};
+use zkd_proto::time::Instant;
+use zkd_state::metrics::Problem;
 
 use super::{DriverCommand, HistoryDefect, PeerCore, WriteBatch};
 use crate::election::timing::{
     ATTEMPT_LIMIT_MS, CHECK_INTERVAL_MS, DISK_SLOW_MS, DISK_STALL_MS, FAILED_ATTEMPT_MS,
     PORT_PROBE_INTERVAL_MS, STAND_BACK_MS, SUSPICION_VALID_MS,
 };
-use crate::ids::ServerId;
-use crate::metrics::Problem;
-use crate::time::Instant;
 use crate::zab::leader::Leader;
 use crate::zab::{BatchId, Write};
 

@@ -1,9 +1,10 @@
 //! Lets a driver with a long queue of inputs keep the heartbeats and session leases running.
 //! Otherwise the other servers would take a busy server for a silent one.
 
+use zkd_proto::ids::LinkId;
+use zkd_proto::time::Now;
+
 use super::{QuorumPeer, Role};
-use crate::ids::LinkId;
-use crate::time::Now;
 
 impl QuorumPeer {
     /// Returns true if `link` is a heartbeat link. Its packets may overtake those of other links.

@@ -13,7 +13,18 @@ mod transfer;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{LinkId, SessionId, Zxid};
 use zkd_proto::log;
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::quorum::packet::ACKEPOCH;
+use zkd_proto::record::txn::TxnRecord;
+use zkd_proto::time::Instant;
+use zkd_state::auth::Ids;
+use zkd_state::data_state::has_no_client_changes;
+use zkd_state::metrics::Problem;
+use zkd_state::pipeline::Delivery;
+use zkd_state::session::SessionTracker;
 
 use self::early_reads::BlockedReads;
 use self::requests::LeaderRequest;
@@ -21,20 +32,8 @@ use self::sessions::PendingResponses;
 use self::transfer::Transfer;
 use super::looking::{EarlyLearners, NextRole};
 use super::txn_source::TxnSource;
-
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, Role};
-use crate::auth::Ids;
-use crate::data_state::has_no_client_changes;
-use crate::event::ServerState;
-use crate::ids::{LinkId, SessionId, Zxid};
-use crate::metrics::Problem;
-use crate::pipeline::Delivery;
-use crate::planted::{self, Planted};
-use crate::record::quorum::packet::ACKEPOCH;
-use crate::record::txn::TxnRecord;
-use crate::session::SessionTracker;
 use crate::storage::diff_bytes_max;
-use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderConfig, LeaderInput};
 use crate::zab::{History, Proposal, ReadTxns, StepDownReason, ZabPhase};
 

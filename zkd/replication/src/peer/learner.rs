@@ -13,29 +13,28 @@ mod reconfig;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use zkd_proto::error::ExitStatus;
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{LinkId, ServerId, SessionId, Zxid};
 use zkd_proto::log;
-
-use crate::election::LeaderSilence;
-use crate::error::ExitStatus;
-use crate::event::ServerState;
-use crate::ids::{LinkId, ServerId, SessionId, Zxid};
-use crate::pipeline::Delivery;
-use crate::planted::{self, Planted};
-use crate::quorum::View;
-use crate::record::opcode::OpCode;
-use crate::record::quorum::QuorumPacket;
-use crate::record::txn::TxnRecord;
-use crate::storage::RecoveredData;
-use crate::time::Instant;
-use crate::tree::DataTree;
-use crate::zab::learner::{Learner, LearnerConfig, LearnerInput, LearnerKind};
-use crate::zab::observer_master::ObserverMaster;
-use crate::zab::{BatchId, History, LearnerReady, Proposal, Write, ZabPhase};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::quorum::QuorumPacket;
+use zkd_proto::record::txn::TxnRecord;
+use zkd_proto::time::Instant;
+use zkd_state::pipeline::Delivery;
+use zkd_state::quorum::View;
+use zkd_state::tree::DataTree;
 
 use self::pending_requests::{PendingRenewal, Requester};
 use super::looking::NextRole;
 use super::startup_load::StartupLoad;
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, RecoveredState, Role};
+use crate::election::LeaderSilence;
+use crate::storage::RecoveredData;
+use crate::zab::learner::{Learner, LearnerConfig, LearnerInput, LearnerKind};
+use crate::zab::observer_master::ObserverMaster;
+use crate::zab::{BatchId, History, LearnerReady, Proposal, Write, ZabPhase};
 
 /// State of a follower or observer.
 pub(super) struct LearnerRole {

@@ -1,4 +1,4 @@
-//! Schedules the renewal and expiry of session leases in every role ([`crate::session::Leases`]).
+//! Schedules the renewal and expiry of session leases in every role ([`zkd_state::session::Leases`]).
 //!
 //! A learner sends its recently active sessions in a LEASE packet. The leader touches them, and
 //! responds once a quorum has confirmed that it still leads. The leader renews the leases of its
@@ -9,13 +9,14 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use zkd_proto::ids::SessionId;
+use zkd_proto::jute::Reader;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::time::Instant;
+use zkd_state::pipeline::Request;
+use zkd_state::session::TouchCell;
+
 use super::PeerCore;
-use crate::ids::SessionId;
-use crate::jute::Reader;
-use crate::pipeline::Request;
-use crate::record::opcode::OpCode;
-use crate::session::TouchCell;
-use crate::time::Instant;
 use crate::zab::LeaseGrace;
 
 /// A learner asks whether this session exists, with [`lease_probe_timeout_field`] as its timeout,
@@ -37,14 +38,14 @@ pub(super) const SESSIONS_PER_PACKET: usize = 1024;
 /// Returns the timeout field of a lease probe, which encodes the sender's id. The leader compares
 /// it with the id of the connection, and so rejects an observer's probe that was forwarded by a
 /// follower without lease support.
-pub(super) fn lease_probe_timeout_field(server: crate::ids::ServerId) -> i32 {
+pub(super) fn lease_probe_timeout_field(server: zkd_proto::ids::ServerId) -> i32 {
     let [a, b, c, d, ..] = server.0.to_le_bytes();
     i32::from_le_bytes([a, b, c, d])
 }
 
 /// Returns the timeout field with which [`LEASE_PROBE_SESSION_ID`] asks for ClickHouse Keeper's
 /// write extensions instead of leases.
-pub(super) fn keeper_probe_argument(server: crate::ids::ServerId) -> i32 {
+pub(super) fn keeper_probe_argument(server: zkd_proto::ids::ServerId) -> i32 {
     !lease_probe_timeout_field(server)
 }
 

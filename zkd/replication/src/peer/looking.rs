@@ -9,23 +9,22 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::ids::{Epoch, LinkId, ServerId, Zxid};
 use zkd_proto::log;
-
-use super::{Envelope, HistoryDefect, Input, PeerCore, Role};
-use crate::election::Vote;
-use crate::election::timing::EARLY_LEARNER_HOLD_MS;
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::metrics::Problem;
-use crate::planted::{self, Planted};
-use crate::record::quorum::QuorumPacket;
-use crate::time::Instant;
-use crate::zab::History;
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::quorum::QuorumPacket;
+use zkd_proto::time::Instant;
+use zkd_state::metrics::Problem;
 
 use super::conflict::Participation;
 use super::leading::Leading;
 use super::learner::LearnerRole;
 use super::newcomer::extra_wait_ms;
+use super::{Envelope, HistoryDefect, Input, PeerCore, Role};
+use crate::election::Vote;
+use crate::election::timing::EARLY_LEARNER_HOLD_MS;
+use crate::zab::History;
 
 /// Time in ms without a leader after which read-only mode starts, or one tick if that is longer.
 const READ_ONLY_DELAY_MS: u64 = 2000;

@@ -45,24 +45,18 @@ pub use quorum_decoder::{LinkDecoder, LinkItem, PacketBatch, SNAPSHOT_SIGNATURE}
 pub use recovered::RecoveredState;
 pub use restore::RestoreState;
 pub use transfer::TransferError;
-
-use self::startup_load::StartupLoad;
-use crate::config::ThrottleConfig;
-use crate::election::{self, Election, ElectionConfig, Notification};
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
-use crate::pipeline::{
+use zkd_config::config::ThrottleConfig;
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::quorum::QuorumPacket;
+use zkd_proto::time::{Instant, Now};
+use zkd_state::pipeline::{
     Delivery, DetachedSessions, DriverSubmission, PrepOptions, Request, ZkServer,
 };
-use crate::planted::{self, Planted};
-use crate::quorum::{CommittedAndNextViews, View};
-use crate::record::quorum::QuorumPacket;
-use crate::session::SessionTracker;
-use crate::storage::RecoveredData;
-use crate::time::{Instant, Now};
-use crate::tree::DataTree;
-use crate::zab::learner::LearnerKind;
-use crate::zab::{BatchId, FlowLimits, Outgoing, UnappliedTail, Write, ZabPhase};
+use zkd_state::quorum::{CommittedAndNextViews, View};
+use zkd_state::session::SessionTracker;
+use zkd_state::tree::DataTree;
 
 use self::configuration::PeerMemberLists;
 use self::conflict::Conflicts;
@@ -71,6 +65,11 @@ use self::leading::Leading;
 use self::learner::LearnerRole;
 use self::looking::{Looking, NextRole};
 use self::standalone::Standalone;
+use self::startup_load::StartupLoad;
+use crate::election::{self, Election, ElectionConfig, Notification};
+use crate::storage::RecoveredData;
+use crate::zab::learner::LearnerKind;
+use crate::zab::{BatchId, FlowLimits, Outgoing, UnappliedTail, Write, ZabPhase};
 
 /// Configuration of a [`QuorumPeer`].
 #[derive(Clone, Debug)]

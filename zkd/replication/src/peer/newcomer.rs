@@ -7,14 +7,14 @@
 //!
 //! Apache has no such check. Waiting only withholds the vote of a server that has nothing to lose.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
 use zkd_proto::log;
+use zkd_state::data_state::{Participation, assess_member_list};
+use zkd_state::quorum::{QuorumVerifier, View};
 
 use super::{PeerCore, QuorumPeer, Role};
-use crate::data_state::{Participation, assess_member_list};
 use crate::election::Notification;
-use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::quorum::{QuorumVerifier, View};
 use crate::zab::History;
 
 /// How long a quorum of empty servers waits for members that have not replied, in ms.

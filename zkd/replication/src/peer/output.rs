@@ -1,11 +1,11 @@
 //! The actions that several roles add to the peer's next [`Ready`](super::Ready).
 
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::ids::{Epoch, LinkId, Zxid};
 use zkd_proto::log;
 
 use super::startup_load::StartupLoad;
 use super::{DriverCommand, Envelope, PeerCore, StartServing, WriteBatch};
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::{Epoch, LinkId, Zxid};
 use crate::zab::{BatchId, Write};
 
 impl PeerCore {

@@ -6,11 +6,11 @@
 //! `Learner.syncWithLeader`.
 
 use bytes::{Buf, Bytes, BytesMut};
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{DecodeError, Reader, Record};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_state::tree::{DataTree, SnapshotLoader};
 
-use crate::ids::Zxid;
-use crate::jute::{DecodeError, Reader, Record};
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::tree::{DataTree, SnapshotLoader};
 use crate::zab::wire;
 
 /// The jute string that a leader writes after a snapshot.
@@ -196,10 +196,11 @@ impl LinkDecoder {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::prng::Prng;
+    use zkd_proto::record::data::Id;
+    use zkd_state::tree::SnapshotCursor;
+
     use super::*;
-    use crate::prng::Prng;
-    use crate::record::data::Id;
-    use crate::tree::SnapshotCursor;
 
     /// Returns random packets, some of which are followed by a SNAP. Their zxids differ by `step`.
     fn random_stream(prng: &mut Prng, step: i64) -> Vec<u8> {
@@ -252,7 +253,7 @@ mod tests {
 
     #[test]
     fn a_batch_leaves_out_only_acks_that_the_next_packet_covers() {
-        use crate::ids::Epoch;
+        use zkd_proto::ids::Epoch;
         let bare = |kind, epoch, counter| {
             QuorumPacket::without_payload(kind, Zxid::new(Epoch(epoch), counter))
         };

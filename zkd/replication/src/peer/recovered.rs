@@ -1,9 +1,10 @@
 //! The state with which a peer starts, as recovery found it on disk.
 
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_state::tree::DataTree;
+
 use super::HistoryDefect;
-use crate::ids::{Epoch, Zxid};
 use crate::storage::RecoveredData;
-use crate::tree::DataTree;
 use crate::zab::History;
 use crate::zab::committed_log::CommittedLog;
 

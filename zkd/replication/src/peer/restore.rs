@@ -3,12 +3,13 @@
 //! The leader keeps leading until the restored database is on its disk, then starts an election,
 //! which its zxid wins. See `storage::restore` for why an interrupted restore loses no later write.
 
+use zkd_proto::error::ExitStatus;
+use zkd_proto::event::ServerState;
+use zkd_proto::time::Now;
+
 use super::standalone::Standalone;
 use super::{HistoryDefect, PeerCore, QuorumPeer, RecoveredState, Role};
-use crate::error::ExitStatus;
-use crate::event::ServerState;
 use crate::storage::RecoveredData;
-use crate::time::Now;
 
 const REASON: &str = "the database was restored from a snapshot";
 

@@ -8,15 +8,15 @@
 
 use std::collections::VecDeque;
 
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::ids::{ConnId, Epoch, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::TxnRecord;
+use zkd_state::pipeline::{Delivery, Origin, Request};
+use zkd_state::session::{Owner, SessionTracker};
+
 use super::txn_source::TxnSource;
 use super::{Input, PeerCore, WriteBatch};
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::{ConnId, Epoch, Zxid};
-use crate::pipeline::{Delivery, Origin, Request};
-use crate::record::opcode::OpCode;
-use crate::record::txn::TxnRecord;
-use crate::session::{Owner, SessionTracker};
-
 use crate::zab::{BatchId, History, Write};
 
 /// State of a standalone server.

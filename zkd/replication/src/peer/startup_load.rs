@@ -35,8 +35,9 @@ impl StartupLoad {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::prng::Prng;
+
     use super::*;
-    use crate::prng::Prng;
 
     #[test]
     fn a_snap_is_preferred_only_beyond_every_limit() {

@@ -9,20 +9,21 @@ mod unused_tree;
 
 use std::sync::Arc;
 
-use super::leading::Leading;
-use super::{Input, PeerConfig, PeerCore, Role};
-use crate::config::ThrottleConfig;
-use crate::error::ErrorCode;
-use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
-use crate::jute::{Reader, Record, Writer};
-use crate::pipeline::{
+use zkd_config::config::ThrottleConfig;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
+use zkd_proto::jute::{Reader, Record, Writer};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::record::txn::{ErrorTxn, Txn, TxnRecord};
+use zkd_proto::time::Instant;
+use zkd_state::pipeline::{
     Delivery, Origin, PrepOptions, Request, ServerOptions, ZkServer, session_move,
 };
-use crate::quorum::View;
-use crate::record::opcode::OpCode;
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::record::txn::{ErrorTxn, Txn, TxnRecord};
-use crate::time::Instant;
+use zkd_state::quorum::View;
+
+use super::leading::Leading;
+use super::{Input, PeerConfig, PeerCore, Role};
 use crate::zab::committed_log::CommittedLog;
 use crate::zab::{History, Outgoing, wire};
 

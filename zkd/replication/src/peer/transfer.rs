@@ -4,9 +4,10 @@
 use std::fmt;
 use std::task::Poll;
 
+use zkd_proto::ids::ServerId;
+use zkd_proto::time::Now;
+
 use super::{QuorumPeer, Role};
-use crate::ids::ServerId;
-use crate::time::Now;
 use crate::zab::ZabPhase;
 
 /// Reason why the leadership was not transferred to the target. The leader keeps its role.

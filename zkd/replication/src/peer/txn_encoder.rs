@@ -1,7 +1,8 @@
 //! Encodes transactions for the transaction log and the followers.
 
-use crate::jute::Record;
-use crate::record::txn::TxnRecord;
+use zkd_proto::jute::Record;
+use zkd_proto::record::txn::TxnRecord;
+
 use crate::zab::Proposal;
 use crate::zab::chunk_encoder::ChunkEncoder;
 
@@ -20,10 +21,11 @@ impl TxnEncoder {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::ids::{SessionId, Xid, Zxid};
+    use zkd_proto::record::opcode::OpCode;
+    use zkd_proto::record::txn::{SetDataTxn, Txn, TxnHeader};
+
     use super::*;
-    use crate::ids::{SessionId, Xid, Zxid};
-    use crate::record::opcode::OpCode;
-    use crate::record::txn::{SetDataTxn, Txn, TxnHeader};
 
     #[test]
     fn later_transactions_of_any_size_leave_earlier_ones_intact() {

@@ -1,14 +1,15 @@
 //! The origin of all transactions, on the leader and on a standalone server: validates requests,
 //! tracks the sessions, and issues the server's own requests when their time has come.
 
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::txn::{TxnHeader, TxnRecord};
+use zkd_proto::time::Instant;
+use zkd_state::pipeline::{Delivery, Prep, Request};
+use zkd_state::session::SessionTracker;
+
 use super::PeerCore;
 use super::expiry::ContainerReaper;
 use super::txn_encoder::TxnEncoder;
-use crate::ids::Zxid;
-use crate::pipeline::{Delivery, Prep, Request};
-use crate::record::txn::{TxnHeader, TxnRecord};
-use crate::session::SessionTracker;
-use crate::time::Instant;
 
 /// Time in ms after which sessions that wait for the driver to read its sockets are checked again.
 const EXPIRY_RETRY_MS: u64 = 3;

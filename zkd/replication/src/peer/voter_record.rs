@@ -1,15 +1,15 @@
 //! Keeps track of what this server knows about its past: its roster, whether it is blank, and its
 //! last committed transaction. Also reports the voters that it or its candidate waits for.
 //!
-//! [`crate::quorum::CoverageRule`] and `zab::witnesses` have the rules.
+//! [`zkd_state::quorum::CoverageRule`] and `zab::witnesses` have the rules.
 
+use zkd_proto::ids::{Epoch, Zxid};
 use zkd_proto::log;
+use zkd_proto::time::Instant;
+use zkd_state::data_state::{VoterRecord, has_no_client_changes};
+use zkd_state::quorum::{CoverageRule, MissingWitnesses, Roster, View};
 
 use super::{HistoryDefect, PeerCore, QuorumPeer, Role};
-use crate::data_state::{VoterRecord, has_no_client_changes};
-use crate::ids::{Epoch, Zxid};
-use crate::quorum::{CoverageRule, MissingWitnesses, Roster, View};
-use crate::time::Instant;
 
 /// Time in ms after which a wait for witnesses is reported. In an ordinary start, a blank voter may
 /// respond just before the last witness.

@@ -13,10 +13,11 @@
 //!
 //! Each step renames the marker, so a database has exactly one. Apache ZooKeeper ignores them.
 
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_state::tree::DataTree;
+
 use super::disk::{Dir, Disk, DiskFile};
 use super::{IDENTITY_FILE, StorageError, epoch, floor, snapshot, write_database};
-use crate::ids::{Epoch, Zxid};
-use crate::tree::DataTree;
 
 const REPLACING_MARKER_FILE: &str = "replace.incomplete";
 const INCOMPLETE_MARKER_FILE: &str = "copy.incomplete";

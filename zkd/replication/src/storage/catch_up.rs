@@ -8,11 +8,11 @@
 //! continue a log after a SNAP. So no snapshot may ever have lain between the two zxids either.
 
 use bytes::Bytes;
+use zkd_proto::ids::Zxid;
 
 use super::log_format::continues_history;
 use super::txn_log::LogIndex;
 use super::{Disk, LogReader, Storage, StorageError, TXN_OVERHEAD, snapshot};
-use crate::ids::Zxid;
 
 /// Bytes of log after which a read checks again whether its result is still wanted.
 const CANCEL_CHECK_INTERVAL_BYTES: u64 = 64 << 10;

@@ -8,6 +8,9 @@
 //! shorten histories on purpose, and other programs know neither file. The floor is then *void*,
 //! and a marker counts only where no restore explains it.
 
+use zkd_proto::ids::Zxid;
+use zkd_proto::planted::{self, Planted};
+
 use super::StorageOptions;
 use super::evidence::{Evidence, LogFile, MarkerEvidence};
 use super::floor::Floor;
@@ -16,8 +19,6 @@ use super::log_format::RECORD_FRAMING_LEN;
 use super::recovery_note::RecoveryNote;
 use super::replay::ReplayedHistory;
 use super::txn_log::{LogEnding, ScannedLog};
-use crate::ids::Zxid;
-use crate::planted::{self, Planted};
 
 /// The verdict on a history.
 #[derive(Debug, Default)]

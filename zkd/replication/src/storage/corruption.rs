@@ -29,12 +29,13 @@
 
 use std::io;
 
+use zkd_proto::planted::{self, Planted};
+
 use super::disk::{DiskFile, read_full};
 use super::log_format::{
     BATCH_MAX, END_OF_RECORD, RECORD_FRAMING_LEN, TXN_MIN, byte_at, valid_record_zxid_at,
 };
 use super::sync_marker::SyncMarker;
-use crate::planted::{self, Planted};
 
 /// Size in bytes of the unit in which a crash loses data.
 pub(super) const SECTOR: u64 = 512;

@@ -17,14 +17,12 @@
 mod failed_reads;
 mod file_handle;
 
-use std::fmt;
 use std::fs::{File, OpenOptions};
-use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
-use std::thread;
 use std::time::{SystemTime, UNIX_EPOCH};
+use std::{fmt, io, thread};
 
 use nix::libc::{EBADF, EINVAL, ENOSYS, EOPNOTSUPP};
 use nix::sys::statvfs::statvfs;

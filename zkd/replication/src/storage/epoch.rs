@@ -13,10 +13,11 @@
 
 use std::io;
 
+use zkd_proto::ids::{Epoch, Zxid};
+
 use super::disk::{Dir, Disk, DiskFile, read_full};
 use super::floor::{Epochs, Floor};
 use super::{RecoveryNote, StorageError};
-use crate::ids::{Epoch, Zxid};
 
 /// Name of the file with the highest epoch that this server has accepted from a prospective leader.
 pub(super) const ACCEPTED: &str = "acceptedEpoch";

@@ -1,12 +1,12 @@
 //! Storage errors. A server must not vote or serve without its history. It stops if it cannot write,
 //! and a member that cannot read a file copies its leader's data.
 
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+use zkd_proto::ids::Zxid;
 
 use super::integrity::IntegrityError;
-use crate::ids::Zxid;
 
 /// Error in the data directory or the disk.
 #[derive(Debug)]

@@ -7,11 +7,12 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use zkd_proto::ids::Epoch;
+
 use super::disk::{Dir, Disk, DiskFile};
 use super::floor::{self, StoredFloor};
 use super::sync_marker::{self, SyncMarker};
 use super::{StorageError, epoch, log_format, snapshot};
-use crate::ids::Epoch;
 
 /// What the files beside the snapshots and transaction logs record.
 #[derive(Debug)]

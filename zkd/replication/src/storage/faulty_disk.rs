@@ -28,10 +28,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use zkd_proto::prng::Prng;
 
 pub use self::damage::FileDamage;
 use super::error::EIO;
-use crate::prng::Prng;
 use crate::storage::{Dir, Disk, DiskFile};
 
 const SECTOR: usize = 512;

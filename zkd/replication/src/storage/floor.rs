@@ -28,11 +28,11 @@
 
 use std::io::{self, ErrorKind};
 
+use zkd_proto::ids::{Epoch, Zxid};
 use zkd_proto::log;
 
 use super::disk::{Dir, Disk, DiskFile, read_full, write_atomically};
 use super::{StorageError, snapshot};
-use crate::ids::{Epoch, Zxid};
 
 /// Name of the file.
 pub(super) const FILE: &str = "floor";

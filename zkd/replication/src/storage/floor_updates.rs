@@ -1,8 +1,9 @@
 //! Keeps the [floor] of a running server up to date.
 
+use zkd_proto::ids::{Epoch, Zxid};
+
 use super::floor::{self, Epochs, Floor};
 use super::{Dir, Disk, DiskFile, Storage, StorageError, epoch};
-use crate::ids::{Epoch, Zxid};
 
 impl<D: Disk> Storage<D> {
     /// Returns the epochs for the floor, which are `None` on a standalone server.

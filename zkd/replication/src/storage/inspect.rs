@@ -5,6 +5,9 @@
 //! and is written only as the first snapshot of a directory. The caller chooses the directory and
 //! checks whether a server is using it. Counterpart: `TxnLogToolkit`, `SnapshotFormatter`.
 
+use zkd_proto::ids::Zxid;
+use zkd_state::tree::DataTree;
+
 use super::disk::{Dir, Disk, DiskFile};
 use super::log_format::LogRecord;
 use super::replay::{ReadMode, ReplayedHistory};
@@ -13,8 +16,6 @@ use super::{
     IntegrityError, RecoveryNote, StorageError, StorageOptions, backup, epoch, recover, snapshot,
     sync_marker,
 };
-use crate::ids::Zxid;
-use crate::tree::DataTree;
 
 /// Returns the names of the transaction logs, oldest first.
 ///

@@ -6,8 +6,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::data_state::DataReason;
-use crate::ids::Zxid;
+use zkd_proto::ids::Zxid;
+use zkd_state::data_state::DataReason;
 
 /// The setting that makes a server accept an untrusted history.
 pub(super) const OVERRIDE_SETTING: &str = "history.trust.damaged=true";

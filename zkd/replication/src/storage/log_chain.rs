@@ -3,9 +3,10 @@
 //! Scripts for Apache ZooKeeper assume that the newest snapshot and the newest transaction log hold
 //! all data. Every start, truncation and roll begins a new log, and so calls for a snapshot.
 
+use zkd_proto::ids::Zxid;
+
 use super::txn_log::LogChain;
 use super::{Dir, Disk, Storage, StorageError, epoch};
-use crate::ids::Zxid;
 
 impl<D: Disk> Storage<D> {
     /// Starts a new chain, and a new log file with the next transaction.

@@ -3,10 +3,10 @@
 use std::io;
 
 use bytes::Bytes;
+use zkd_proto::ids::Zxid;
 
 use super::StorageError;
 use super::disk::{Dir, Disk, DiskFile, read_full};
-use crate::ids::Zxid;
 
 /// Size in bytes of a record's framing: checksum, length and end-of-record byte.
 pub(super) const RECORD_FRAMING_LEN: usize = 8 + 4 + 1;

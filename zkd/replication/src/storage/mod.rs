@@ -7,14 +7,13 @@
 //!   for a leader that lacks committed transactions.
 //!
 //! All calls block, so the driver runs them on a separate thread. This module applies transactions
-//! to a [`crate::tree::DataTree`] only during recovery. It knows nothing of quorums: the peer
+//! to a [`zkd_state::tree::DataTree`] only during recovery. It knows nothing of quorums: the peer
 //! decides what to write and when. Counterpart: `FileTxnSnapLog`.
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-
-use crate::ids::{Epoch, Zxid};
-use crate::tree::DataTree;
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_state::tree::DataTree;
 
 pub mod backup;
 pub mod catch_up;
@@ -64,8 +63,10 @@ pub use purge::{RETAIN_MIN, purge, purge_for_space, purgeable};
 pub use recovery_note::RecoveryNote;
 pub use restore::rebuild_tree_at;
 pub use schedule::{DueAction, snapshot_bytes};
-pub use snapshot::{Compression, SalvagedSnapshot, SnapshotWriter, read_snapshot};
-pub use snapshot::{UNSYNCED_MAX_WHILE_SERVING, read_snapshot_if_it_fits};
+pub use snapshot::{
+    Compression, SalvagedSnapshot, SnapshotWriter, UNSYNCED_MAX_WHILE_SERVING, read_snapshot,
+    read_snapshot_if_it_fits,
+};
 pub use spare_log::WithSpareLog;
 pub use txn_log::LogReader;
 

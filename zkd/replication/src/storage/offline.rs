@@ -3,11 +3,12 @@
 //! Unlike [`super::read_database`], these functions leave the choice of the snapshot and the replay
 //! to the caller.
 
+use zkd_proto::ids::Zxid;
+use zkd_state::tree::DataTree;
+
 use super::disk::{Dir, Disk};
 use super::snapshot::{self, SnapshotFile};
 use super::{StorageError, sync_marker};
-use crate::ids::Zxid;
-use crate::tree::DataTree;
 
 /// Contents of a snapshot whose checksums are valid.
 #[derive(Debug)]

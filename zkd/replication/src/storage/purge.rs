@@ -9,10 +9,10 @@
 
 use std::collections::BTreeMap;
 
-use super::StorageError;
+use zkd_proto::ids::Zxid;
+
 use super::disk::{Dir, Disk, VolumeSpace};
-use super::{snapshot, sync_marker, txn_log};
-use crate::ids::Zxid;
+use super::{StorageError, snapshot, sync_marker, txn_log};
 
 /// Minimum number of snapshots that a purge keeps.
 pub const RETAIN_MIN: usize = 3;

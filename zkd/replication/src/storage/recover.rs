@@ -7,6 +7,10 @@
 //!
 //! Counterpart: `ZKDatabase.loadDataBase`.
 
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_state::data_state::{DataReason, StartFacts};
+use zkd_state::tree::DataTree;
+
 use super::completeness::{self, Assessment};
 use super::disk::{Dir, Disk};
 use super::evidence::Evidence;
@@ -17,9 +21,6 @@ use super::{
     RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions, StoredPast, backup, epoch,
     repair, restored, snapshot, sync_marker,
 };
-use crate::data_state::{DataReason, StartFacts};
-use crate::ids::{Epoch, Zxid};
-use crate::tree::DataTree;
 
 /// Function that durably copies the transaction log with the given name, before it is truncated.
 pub(crate) type KeepLog<'a> = dyn FnMut(&str) -> Result<(), StorageError> + 'a;
@@ -38,7 +39,7 @@ pub(super) fn load<D: Disk>(
     Ok((history, assessment))
 }
 
-/// Applies the rules of [`crate::data_state`] to a `defect`, and adds a note for it. Returns the
+/// Applies the rules of [`zkd_state::data_state`] to a `defect`, and adds a note for it. Returns the
 /// defect unless `history.trust.damaged` overrides it, and fails if the server may not start.
 pub(super) fn admit(
     defect: Option<IntegrityError>,

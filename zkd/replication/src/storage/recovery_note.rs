@@ -3,8 +3,9 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use zkd_proto::ids::{Epoch, Zxid};
+
 use super::integrity::{self, IntegrityError};
-use crate::ids::{Epoch, Zxid};
 
 /// Finding or repair from opening a data directory, to be reported in the server log.
 #[derive(Clone, Debug, PartialEq, Eq)]

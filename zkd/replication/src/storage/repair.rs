@@ -2,13 +2,14 @@
 
 use std::io;
 
+use zkd_proto::ids::Zxid;
+use zkd_proto::planted::{self, Planted};
+
 use super::disk::{Dir, Disk, DiskFile, read_full};
 use super::sync_marker::{self, SyncMarker};
 use super::truncation::truncate_file;
 use super::txn_log::{LogEnding, ScannedLog};
 use super::{RecoveryNote, StorageError};
-use crate::ids::Zxid;
-use crate::planted::{self, Planted};
 
 /// Bytes at the end of the newest log that are rewritten if it has no sync marker. This exceeds the
 /// data that can wait for one fsync.

@@ -18,6 +18,10 @@ use std::collections::VecDeque;
 use std::io;
 
 use bytes::Bytes;
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_proto::jute::DecodeError;
+use zkd_proto::record::txn::{TxnDigest, TxnRecord};
+use zkd_state::tree::DataTree;
 
 use super::corruption::find_next_valid_record;
 use super::disk::{Dir, Disk};
@@ -27,10 +31,6 @@ use super::snapshot::{self, LoadedSnapshot};
 use super::truncation::TruncatePoint;
 use super::txn_log::{LogEnding, LogIndex, LogReader, ScannedLog};
 use super::{RecoveryNote, StorageError, StorageOptions, backup};
-use crate::ids::{Epoch, Zxid};
-use crate::jute::DecodeError;
-use crate::record::txn::{TxnDigest, TxnRecord};
-use crate::tree::DataTree;
 
 /// Maximum number of snapshots that recovery tries, newest first, as in Apache ZooKeeper.
 const SNAPSHOT_ATTEMPTS_MAX: usize = 100;

@@ -8,9 +8,9 @@
 //! quorum through normal learner synchronization, and loses against any later epoch that was
 //! established without it.
 
-use crate::ids::Zxid;
-use crate::record::txn::TxnRecord;
-use crate::tree::{DataTree, digest};
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::txn::TxnRecord;
+use zkd_state::tree::{DataTree, digest};
 
 use super::disk::{Dir, Disk};
 use super::log_format::continues_history;

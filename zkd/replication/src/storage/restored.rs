@@ -4,8 +4,9 @@
 //! holds the `currentEpoch` of that time, in the format of the epoch files. It is removed when the
 //! server stores a leader's history, and has no effect once `currentEpoch` is later.
 
+use zkd_proto::ids::Epoch;
+
 use super::{Dir, Disk, StorageError, epoch};
-use crate::ids::Epoch;
 
 /// Durably records that the history, which ends in the epoch `last`, is restored.
 pub(super) fn record(disk: &impl Disk, last: Epoch) -> Result<(), StorageError> {

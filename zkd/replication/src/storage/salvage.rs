@@ -1,6 +1,10 @@
 //! Reads as much of a damaged database as is consistent, and makes a server start from that or from
 //! nothing. The caller moves the other files away.
 
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_state::data_state::DataReason;
+use zkd_state::tree::DataTree;
+
 use super::floor::{self, Epochs};
 pub use super::replay::ReadMode;
 use super::replay::ReplayedHistory;
@@ -8,9 +12,6 @@ use super::{
     Disk, IntegrityError, LogFileScanner, LogItem, RecoveredData, RecoveryNote, Storage,
     StorageError, StorageOptions, backup, epoch, recover, snapshot, sync_marker, txn_log,
 };
-use crate::data_state::DataReason;
-use crate::ids::{Epoch, Zxid};
-use crate::tree::DataTree;
 
 /// The readable part of a database.
 pub struct ReadableData {

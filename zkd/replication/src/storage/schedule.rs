@@ -8,9 +8,10 @@
 //! Where Apache would not take a snapshot yet, the log must be about 4 times as large as the
 //! snapshot. Such snapshots add at most 25 % to the space that the log takes.
 
+use zkd_proto::prng::Prng;
+use zkd_state::tree::DataTree;
+
 use super::StorageOptions;
-use crate::prng::Prng;
-use crate::tree::DataTree;
 
 /// Replaces `snapSizeLimitInKb` if snapshots scale with the tree. A log of this many bytes is
 /// replayed in about 0.1 s if its transactions are large.

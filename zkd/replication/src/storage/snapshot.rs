@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! 16 bytes   "ZKSN", i32 version 2, i64 dbid -1
-//! body       sessions, ACLs, znodes, the terminator "/"     (crate::tree writes and reads it)
+//! body       sessions, ACLs, znodes, the terminator "/"     (zkd_state::tree writes and reads it)
 //! seal       i64 Adler-32 of every byte so far, str "/"
 //! optional   i64 zxid, i32 2, i64 digest of the tree at that zxid; seal      (3.6 and later)
 //! optional   i64 last zxid; seal                                            (3.9 and later)
@@ -25,20 +25,18 @@ use std::path::PathBuf;
 
 use flate2::Compression as Level;
 use flate2::write::GzEncoder;
+pub(super) use read::{LoadedSnapshot, load};
+pub use read::{SalvagedSnapshot, read_snapshot, read_snapshot_if_it_fits};
 use simd_adler32::Adler32;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::persistence::FileHeader;
+use zkd_state::tree::{DataTree, SnapshotCursor};
 
 use super::disk::{Dir, Disk, DiskFile, read_full};
 use super::epoch::TMP_SUFFIX;
 use super::log_format::parse_hex;
 use super::{StorageError, StorageOptions};
-use crate::ids::Zxid;
-use crate::jute::{Record, Writer};
-use crate::record::persistence::FileHeader;
-use crate::tree::{DataTree, SnapshotCursor};
-
-pub use read::read_snapshot_if_it_fits;
-pub(super) use read::{LoadedSnapshot, load};
-pub use read::{SalvagedSnapshot, read_snapshot};
 
 /// Suffix of a snapshot that is being written outside the storage thread, which may write a SNAP
 /// with the same zxid at the same time.

@@ -8,12 +8,13 @@
 use std::io;
 use std::path::PathBuf;
 
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::Record;
+use zkd_proto::record::persistence::FileHeader;
+
 use super::disk::{Dir, Disk, DiskFile, write_atomically};
 use super::log_format::continues_history;
 use super::{LogReader, StorageError, snapshot, txn_log};
-use crate::ids::Zxid;
-use crate::jute::Record;
-use crate::record::persistence::FileHeader;
 
 /// Start of the names of spare logs, and of the markers of spare snapshots.
 pub(crate) const PREFIX: &str = "spare.";

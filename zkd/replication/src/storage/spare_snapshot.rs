@@ -4,10 +4,11 @@
 //! backup that an operator copies over the files. The empty file `spare.<zxid>` therefore tells the
 //! next start that the snapshot is only a copy of what the logs held.
 
+use zkd_proto::ids::Zxid;
+
 use super::disk::{Dir, Disk, write_atomically};
 use super::spare_log::PREFIX;
 use super::{LogReader, StorageError, snapshot, txn_log};
-use crate::ids::Zxid;
 
 fn marker_name(zxid: Zxid) -> String {
     format!("{PREFIX}{:x}", zxid.0)

@@ -48,13 +48,13 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use super::StorageError;
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_proto::record::persistence::FileHeader;
+
 use super::disk::{Dir, Disk, DiskFile, read_full};
 use super::error::is_unreadable_data;
 use super::log_format::{self, RECORD_FRAMING_LEN, first_zxid, valid_record_zxid_at};
-use super::snapshot;
-use crate::ids::{Epoch, Zxid};
-use crate::record::persistence::FileHeader;
+use super::{StorageError, snapshot};
 
 /// File name prefix of sync markers.
 const PREFIX: &str = "synced.";

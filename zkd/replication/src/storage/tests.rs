@@ -21,13 +21,14 @@ mod voter_past;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use zkd_proto::ids::{SessionId, Xid};
+use zkd_proto::jute::Record;
+use zkd_proto::prng::Prng;
+use zkd_proto::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
+
 use super::faulty_disk::FaultyDisk;
 use super::txn_log::{FileReader, ReadOutcome};
 use super::*;
-use crate::ids::{SessionId, Xid};
-use crate::jute::Record;
-use crate::prng::Prng;
-use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
 
 /// `preAllocSize` of the captured servers.
 const PREALLOC: u64 = 16 * 1024;

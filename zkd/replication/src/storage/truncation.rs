@@ -1,12 +1,12 @@
 //! Removes the end of the history, for a TRUNC or a SNAP.
 
-use super::StorageError;
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::persistence::FileHeader;
+
 use super::disk::{Dir, Disk, DiskFile};
-use super::snapshot;
 use super::sync_marker::{self, SyncMarker};
 use super::txn_log::{self, LogIndex, LogReader};
-use crate::ids::Zxid;
-use crate::record::persistence::FileHeader;
+use super::{StorageError, snapshot};
 
 /// File and offset at which the transaction log is truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -50,17 +50,16 @@ use std::path::{Path, PathBuf};
 pub(super) use index::LogIndex;
 pub use reader::LogReader;
 pub(super) use reader::{FileReader, HeaderStatus, LogEnding, ReadOutcome, ScannedLog};
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_proto::jute::Record;
+use zkd_proto::record::persistence::FileHeader;
 
 use self::index::IndexCursor;
-use super::StorageError;
-use super::corruption;
 use super::disk::{Dir, Disk, DiskFile};
 use super::log_format::BATCH_MAX;
 pub(super) use super::log_format::{RECORD_FRAMING_LEN, encode_record, file_name, list};
 use super::sync_marker::{self, MarkerFile, SyncMarker};
-use crate::ids::{Epoch, Zxid};
-use crate::jute::Record;
-use crate::record::persistence::FileHeader;
+use super::{StorageError, corruption};
 
 /// Number of zero bytes that are physically written ahead of the last record.
 const ZERO_FILL_AHEAD_BYTES: u64 = 256 * 1024;

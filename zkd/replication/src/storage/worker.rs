@@ -19,16 +19,15 @@ mod tests;
 
 use std::vec;
 
-use parking_lot::RwLock;
-
 pub use fuzzy::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
+use parking_lot::RwLock;
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_state::tree::DataTree;
 
 use super::snapshot::UNSYNCED_MAX_NOT_SERVING;
 use super::truncation::TruncatePoint;
 use super::{Disk, LogReader, RecoveredData, Storage, StorageError};
-use crate::ids::{Epoch, Zxid};
-use crate::planted::{self, Planted};
-use crate::tree::DataTree;
 use crate::zab::{BatchId, Write};
 
 /// The server that a [`Worker`] writes for.

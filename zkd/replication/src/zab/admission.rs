@@ -5,10 +5,11 @@
 //! [`Conflict`], and the peer decides whether an election is safe. Apache counterpart: the checks
 //! in `LearnerHandler.run`.
 
+use zkd_proto::ids::{Epoch, LinkId, ServerId, Zxid};
+
 use super::leader::{Leader, LeaderPhase};
 use super::learner_handler::LinkPhase;
 use super::quorum_check::SyncWaiter;
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 
 /// A voter that cannot follow the leader without losing a promise or txns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

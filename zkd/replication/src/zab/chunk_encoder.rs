@@ -4,8 +4,7 @@
 //! not outlive its payloads for long.
 
 use bytes::{Bytes, BytesMut};
-
-use crate::jute::Writer;
+use zkd_proto::jute::Writer;
 
 /// Size in bytes of the allocation that small payloads share.
 const CHUNK_BYTES: usize = 32 << 10;

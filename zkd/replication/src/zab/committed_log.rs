@@ -7,8 +7,9 @@
 
 use std::collections::VecDeque;
 
+use zkd_proto::ids::Zxid;
+
 use super::Proposal;
-use crate::ids::Zxid;
 
 /// Bounded in-memory log of the most recent committed transactions.
 #[derive(Clone, Debug)]

@@ -19,8 +19,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::quorum::{AckSet, QuorumVerifier};
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_state::quorum::{AckSet, QuorumVerifier};
 
 /// Summary of a server's history. A greater value is a newer history: `currentEpoch` is compared
 /// first, then the last zxid.

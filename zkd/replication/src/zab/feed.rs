@@ -15,11 +15,12 @@
 
 use std::collections::VecDeque;
 
+use zkd_proto::ids::{LinkId, ServerId, Zxid};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+
 use super::committed_log::CommittedLog;
 use super::learner::LearnerKind;
 use super::{Outgoing, Proposal, ReadTxns};
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::record::quorum::{QuorumPacket, packet};
 
 /// Number of unanswered [`Outgoing::Flush`] marks at which a feed stops. They divide its window.
 const MARKS_PER_WINDOW: usize = 4;

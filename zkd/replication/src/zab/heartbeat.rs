@@ -8,10 +8,9 @@
 //! so that field carries the [`PingId`]. Apache counterparts: the main loop of `Leader.lead`,
 //! `LearnerHandler.ping`.
 
-use crate::ids::{LinkId, Zxid};
-
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::time::Instant;
+use zkd_proto::ids::{LinkId, Zxid};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::time::Instant;
 
 use super::feed::FeedStage;
 use super::leader::{Leader, LeaderPhase};

@@ -5,19 +5,20 @@
 //! also carries LEASE packets and the PINGs that confirm the leader. It ends with the learner's
 //! main connection. Apache ZooKeeper has no counterpart and never sees it.
 
+use zkd_proto::ids::{LinkId, ServerId, Zxid};
+use zkd_proto::jute::{DecodeError, Reader, Writer};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::time::Instant;
+
 use super::feed::FeedStage;
 use super::leader::Leader;
 use super::learner_handler::{LearnerLink, LinkPhase};
 use super::{LearnerMessage, Outgoing};
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::jute::{DecodeError, Reader, Writer};
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::time::Instant;
 
 /// Age in ms of an unacknowledged proposal at which its follower counts as falling behind.
 const LAG_WARNING_MS: u64 = 2_000;
 
-/// The time that servers add to every session timeout ([`crate::session::Leases`]). The least value
+/// The time that servers add to every session timeout ([`zkd_state::session::Leases`]). The least value
 /// applies to the whole ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LeaseGrace {

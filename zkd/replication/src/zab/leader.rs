@@ -22,6 +22,12 @@ mod timers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use zkd_proto::event::PeerEvent;
+use zkd_proto::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
+use zkd_proto::record::quorum::QuorumPacket;
+use zkd_proto::time::{Instant, TimerTable};
+use zkd_state::quorum::{AckSet, Coverage, CoverageRule, QuorumVerifier, View};
+
 use super::admission::Conflict;
 use super::discovery::{Discovery, StateSummary};
 use super::feed::{FlowLimits, TXN_OVERHEAD};
@@ -36,11 +42,6 @@ use super::{
     BatchId, History, LeaderReady, LearnerMessage, LeaseGrace, Outgoing, Proposal, Revalidation,
     Write, wire,
 };
-use crate::event::PeerEvent;
-use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Zxid};
-use crate::quorum::{AckSet, Coverage, CoverageRule, QuorumVerifier, View};
-use crate::record::quorum::QuorumPacket;
-use crate::time::{Instant, TimerTable};
 
 /// Configuration of a [`Leader`].
 #[derive(Clone, Debug)]

@@ -8,10 +8,10 @@
 //! Apache counterparts: `LearnerHandler.syncFollower`, `queueCommittedProposals`,
 //! `Leader.startForwarding`.
 
-use crate::event::{PeerEvent, SyncMode};
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::planted::{self, Planted};
-use crate::record::quorum::{QuorumPacket, packet};
+use zkd_proto::event::{PeerEvent, SyncMode};
+use zkd_proto::ids::{LinkId, ServerId, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
 
 use super::committed_log::CommittedLog;
 use super::feed::{Feed, FeedSource};

@@ -16,17 +16,17 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use zkd_proto::error::ExitStatus;
+use zkd_proto::event::{PeerEvent, SyncMode};
+use zkd_proto::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
+use zkd_proto::record::data::Id;
+use zkd_proto::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
+use zkd_proto::time::Instant;
+use zkd_state::quorum::VoterFlags;
 
 use super::chunk_encoder::ChunkEncoder;
 use super::pending_writes::PendingWrites;
 use super::{BatchId, History, LearnerReady, Proposal, UnappliedTail, Write, wire};
-use crate::error::ExitStatus;
-use crate::event::{PeerEvent, SyncMode};
-use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
-use crate::quorum::VoterFlags;
-use crate::record::data::Id;
-use crate::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
-use crate::time::Instant;
 
 /// The kind of a learner (Apache's `LearnerType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

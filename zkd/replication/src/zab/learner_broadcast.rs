@@ -3,12 +3,13 @@
 //! `learner` states the invariants. Apache counterparts: `Follower.processPacket` and
 //! `Observer.processPacket`.
 
+use zkd_proto::error::ExitStatus;
+use zkd_proto::ids::Zxid;
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+
 use super::learner::{Learner, LearnerKind, LearnerState};
 use super::{Proposal, Write, wire};
-use crate::error::ExitStatus;
-use crate::ids::Zxid;
-use crate::planted::{self, Planted};
-use crate::record::quorum::{QuorumPacket, packet};
 
 impl Learner {
     /// Handles a packet in the broadcast phase, after UPTODATE.

@@ -6,10 +6,10 @@
 
 use std::collections::VecDeque;
 
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::quorum::VoterFlags;
-use crate::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
-use crate::time::Instant;
+use zkd_proto::ids::{Epoch, LinkId, ServerId, Zxid};
+use zkd_proto::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
+use zkd_proto::time::Instant;
+use zkd_state::quorum::VoterFlags;
 
 use super::discovery::{AckEpochVerdict, StateSummary};
 use super::feed::{Feed, FeedStage};
@@ -167,7 +167,7 @@ impl LearnerMessage {
         link: LinkId,
         sid: ServerId,
         packet: QuorumPacket,
-    ) -> Result<Self, crate::jute::DecodeError> {
+    ) -> Result<Self, zkd_proto::jute::DecodeError> {
         if packet.kind == packet::LEASE {
             return Ok(Self::Lease(link, wire::read_ping_reply(&packet)?));
         }
@@ -628,7 +628,7 @@ impl Leader {
         }
 
         let sid = link.sid;
-        let describe = |error: crate::jute::DecodeError| error.to_string();
+        let describe = |error: zkd_proto::jute::DecodeError| error.to_string();
         match packet.kind {
             packet::ACK => self.on_ack(id, packet.zxid),
             packet::PING => {

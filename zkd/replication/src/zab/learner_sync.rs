@@ -16,14 +16,15 @@
 //! Observers do the same, whereas Apache observers log a DIFF only at UPTODATE, after the epoch.
 //! Apache counterpart: `Learner.syncWithLeader`.
 
+use zkd_proto::error::ExitStatus;
+use zkd_proto::event::{PeerEvent, SyncMode};
+use zkd_proto::ids::Zxid;
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+
 use super::feed::TXN_OVERHEAD;
 use super::learner::{Learner, LearnerKind, LearnerState};
 use super::{Proposal, Write, wire};
-use crate::error::ExitStatus;
-use crate::event::{PeerEvent, SyncMode};
-use crate::ids::Zxid;
-use crate::planted::{self, Planted};
-use crate::record::quorum::{QuorumPacket, packet};
 
 /// The last zxid of a DIFF, and how much of the DIFF has arrived.
 #[derive(Clone, Copy, Debug)]

@@ -48,21 +48,19 @@ mod transition;
 pub mod wire;
 mod witnesses;
 
-use bytes::Bytes;
-
 pub(crate) use admission::Conflict;
+use bytes::Bytes;
 pub use feed::FlowLimits;
 pub(crate) use heartbeat_link::{Heartbeat, LeaseGrace};
 pub use phase::ZabPhase;
 pub(crate) use quorum_check::QuorumCheck;
 pub use transition::StepDownReason;
 pub(crate) use transition::TRANSFER_TIMEOUT_MS;
-
-use crate::event::PeerEvent;
-use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
-use crate::quorum::View;
-use crate::record::data::Id;
-use crate::record::quorum::QuorumPacket;
+use zkd_proto::event::PeerEvent;
+use zkd_proto::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
+use zkd_proto::record::data::Id;
+use zkd_proto::record::quorum::QuorumPacket;
+use zkd_state::quorum::View;
 
 /// A serialized transaction with its zxid.
 #[derive(Clone, Debug, PartialEq, Eq)]

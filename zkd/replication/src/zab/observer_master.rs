@@ -9,16 +9,17 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use zkd_proto::ids::{LinkId, ServerId, SessionId, Zxid};
+use zkd_proto::jute::DecodeError;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::time::Instant;
+use zkd_state::quorum::View;
+
 use super::committed_log::CommittedLog;
 use super::feed::{Feed, FeedSource, FeedStage, FlowLimits};
 use super::learner::{Learner, LearnerKind};
 use super::sync_plan::SyncPlan;
 use super::{LearnerMessage, Outgoing, Proposal, ReadTxns, wire};
-use crate::ids::{LinkId, ServerId, SessionId, Zxid};
-use crate::jute::DecodeError;
-use crate::quorum::View;
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::time::Instant;
 
 /// Progress of an observer's connection, named after the packet or event that it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,9 +6,10 @@
 
 use std::collections::VecDeque;
 
+use zkd_proto::ids::Zxid;
+use zkd_proto::planted::{self, Planted};
+
 use super::{BatchId, History, Proposal, UnappliedTail, Write};
-use crate::ids::Zxid;
-use crate::planted::{self, Planted};
 
 /// A role's queued and submitted writes, and the history that results from them.
 #[derive(Debug)]

@@ -11,11 +11,11 @@
 
 use std::collections::VecDeque;
 
-use super::Proposal;
+use zkd_proto::ids::{ServerId, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_state::quorum::QuorumVerifier;
 
-use crate::ids::{ServerId, Zxid};
-use crate::planted::{self, Planted};
-use crate::quorum::QuorumVerifier;
+use super::Proposal;
 
 /// The uncommitted proposals of one leader.
 #[derive(Debug)]

@@ -11,13 +11,14 @@
 //! A `sync` request completes only with such a proof. Otherwise a partitioned leader would keep
 //! confirming stale state. Apache's `Leader.processSync` waits only for the outstanding proposals.
 
+use zkd_proto::ids::{LinkId, SessionId, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+
 use super::heartbeat::PingId;
 use super::leader::{Leader, SyncRequestOrigin};
 use super::learner_handler::{LearnerLink, LinkPhase};
 use super::{Outgoing, wire};
-use crate::ids::{LinkId, SessionId, Zxid};
-use crate::planted::{self, Planted};
-use crate::record::quorum::{QuorumPacket, packet};
 
 /// Handle of a quorum check: the newest PING when the check began. Replies to any later PING can
 /// complete it.

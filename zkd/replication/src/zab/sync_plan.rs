@@ -10,9 +10,10 @@
 //! cannot find it, for example because it has that part of the history only as a snapshot, a zkd
 //! learner requests a SNAP (`Learner::force_snap_in_epoch`).
 
+use zkd_proto::ids::Zxid;
+use zkd_proto::planted::{self, Planted};
+
 use super::committed_log::CommittedLog;
-use crate::ids::Zxid;
-use crate::planted::{self, Planted};
 
 /// The first packet of a learner synchronization. It is followed by the committed transactions
 /// after `cursor` as PROPOSAL and COMMIT pairs, then by NEWLEADER, and then by the outstanding

@@ -10,15 +10,16 @@
 //!
 //! Apache counterparts: `Leader.tryToCommit`, `getDesignatedLeader`, `startZkServer`.
 
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::time::Instant;
+use zkd_state::quorum::{QuorumVerifier, View};
+
 use self::StepDownReason::{Deposed, HandOver, UsedUp};
 use super::Proposal;
 use super::leader::{Leader, LeaderPhase, LeaderTimer};
 use super::learner::LearnerKind;
 use super::learner_handler::{LearnerLink, LinkPhase};
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::planted::{self, Planted};
-use crate::quorum::{QuorumVerifier, View};
-use crate::time::Instant;
 
 /// Time in ms that a leader replaced by a reconfiguration stays connected, so that its learners can
 /// receive the commit.

@@ -6,14 +6,12 @@
 //! `LearnerInfo`. Apache counterpart: the stream code in `Learner`, `LearnerHandler` and `Leader`.
 
 use bytes::Bytes;
-
-use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
-use crate::jute::{DecodeError, Reader, Record, Writer};
-use crate::quorum::VoterFlags;
-use crate::record::data::Id;
-use crate::record::quorum::{LearnerInfo, PROTOCOL_VERSION, QuorumPacket, packet};
-
+use zkd_proto::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
+use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
 pub use zkd_proto::limits::DEFAULT_PAYLOAD_MAX;
+use zkd_proto::record::data::Id;
+use zkd_proto::record::quorum::{LearnerInfo, PROTOCOL_VERSION, QuorumPacket, packet};
+use zkd_state::quorum::VoterFlags;
 
 /// Returns the length of the first packet in `bytes`, or `None` if it is incomplete. Payloads are
 /// limited to [`DEFAULT_PAYLOAD_MAX`].
@@ -213,7 +211,7 @@ pub fn leader_info(epoch: Epoch) -> QuorumPacket {
 }
 
 /// Builds the NEWLEADER packet of `epoch`, which carries the member list.
-pub(super) fn new_leader(epoch: Epoch, view: &crate::quorum::View) -> QuorumPacket {
+pub(super) fn new_leader(epoch: Epoch, view: &zkd_state::quorum::View) -> QuorumPacket {
     let text = view.text().as_bytes().to_vec();
     QuorumPacket::with_payload(packet::NEWLEADER, Zxid::new(epoch, 0), text)
 }
@@ -495,8 +493,9 @@ pub fn read_inform_and_activate(packet: &QuorumPacket) -> Result<Bytes, DecodeEr
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::prng::Prng;
+
     use super::*;
-    use crate::prng::Prng;
 
     fn hex(text: &str) -> Vec<u8> {
         let digits: Vec<u8> = text

@@ -2,22 +2,23 @@
 //!
 //! Invariants:
 //! - The epoch is proposed, and discovery ends, only if the quorum has enough witnesses
-//!   ([`crate::quorum::CoverageRule`]).
+//!   ([`zkd_state::quorum::CoverageRule`]).
 //! - A blank voter that connects after LEADERINFO was sent waits until a quorum has confirmed the
 //!   established leader. It may have forgotten that it accepted a later epoch, and would otherwise
 //!   revive a deposed leader.
 //! - A learner is never synchronized if it has a committed transaction that this leader is known to
 //!   lack.
 
+use zkd_proto::ids::{Epoch, LinkId, ServerId, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::time::Instant;
+use zkd_state::quorum::{Coverage, MissingWitnesses, Responses};
+
 use super::leader::{Leader, LeaderPhase};
 use super::learner::LearnerKind::Participant;
 use super::learner_handler::{LearnerLink, LinkPhase};
 use super::quorum_check::SyncWaiter;
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
-use crate::planted::{self, Planted};
-use crate::quorum::{Coverage, MissingWitnesses, Responses};
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::time::Instant;
 
 impl Leader {
     /// Returns the voters that discovery waits for, although it has a quorum.

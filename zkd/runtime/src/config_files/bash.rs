@@ -12,11 +12,11 @@ use std::time::Duration;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::signal::SigSet;
 use regex::Regex;
-
-use super::trust::Account;
-use crate::config::{
+use zkd_config::config::{
     ConfigError, ConfigWarning, Script, ShellVariables, SourceLocation, flags_error,
 };
+
+use super::trust::Account;
 
 /// Time that a script may take.
 const TIMEOUT: Duration = Duration::from_secs(60);

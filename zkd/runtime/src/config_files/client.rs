@@ -6,9 +6,9 @@
 use std::io;
 use std::path::Path;
 
-use crate::auth::sasl::NonceKey;
-use crate::client::SaslCredentials;
-use crate::config::{ClientSettings, ConfigError, EnvLookup, Secret};
+use zkd_config::config::{ClientSettings, ConfigError, EnvLookup, Secret};
+use zkd_proto::client::SaslCredentials;
+use zkd_state::auth::sasl::NonceKey;
 
 /// Command-line options that are shorthands for Apache's client properties.
 #[derive(Clone, Copy, Debug, Default)]

@@ -9,9 +9,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{setfsgid, setfsuid};
+use zkd_config::config::{ConfigError, EnvLookup, ImageVariables};
 
 use super::running_server::{is_same_file, read_list};
-use crate::config::{ConfigError, EnvLookup, ImageVariables};
 
 /// The only variables from another source that reach an operator's scripts, which may run as root.
 const SCRIPT_VARIABLES: [&str; 3] = ["ZOOCFGDIR", "JVMFLAGS", "SERVER_JVMFLAGS"];

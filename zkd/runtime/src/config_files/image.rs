@@ -2,12 +2,13 @@
 
 use std::path::Path;
 
-use super::volumes::Volumes;
-use super::{LoadMode, LoadOptions, load_launch, load_referenced_files, read};
-use crate::config::{
+use zkd_config::config::{
     ConfigError, ContainerEnvConfig, EnvLookup, ImageSources, ImageVariables, ParsedConfig,
     Property,
 };
+
+use super::volumes::Volumes;
+use super::{LoadMode, LoadOptions, load_launch, load_referenced_files, read};
 
 /// Loads the image's `zoo.cfg`, or its variables if that file is missing.
 pub(super) fn load(

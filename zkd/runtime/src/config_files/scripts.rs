@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::bash::{Bash, quote};
-use super::running_server::{is_same_file, process_umask};
-use super::trust::account_for;
-use crate::config::{
+use zkd_config::config::{
     ConfigError, ConfigWarning, DEBIAN_FLAGS_VARIABLE, EnvLookup, FLAG_VARIABLES, LaunchInput,
     Script, ServerLaunch, ShellVariables, SourceLocation, flags_error,
 };
+
+use super::bash::{Bash, quote};
+use super::running_server::{is_same_file, process_umask};
+use super::trust::account_for;
 
 /// Variable in which `zkServer.sh` passes the launch, or the error, to zkd's commands as JSON.
 pub(super) const RESULT_VARIABLE: &str = "ZKD_SCRIPT_RESULT";

@@ -8,12 +8,11 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-
-use crate::config::{
+use zkd_config::config::{
     Config, ConfigError, ConfigWarning, Membership, SourceLocation, dynamic_file_name, dynamic_text,
 };
-use crate::database::checked_json;
-use crate::quorum::View;
+use zkd_replication::database::checked_json;
+use zkd_state::quorum::View;
 
 /// Name of the file in `dataDir`.
 pub(crate) const STATE_FILE: &str = "zoo.cfg.dynamic.state";

@@ -7,8 +7,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::config::{Config, ConfigError, ConfigWarning, SourceLocation};
-use crate::storage::IDENTITY_FILE;
+use zkd_config::config::{Config, ConfigError, ConfigWarning, SourceLocation};
+use zkd_replication::storage::IDENTITY_FILE;
 
 /// The official image's directories for snapshots and for transaction logs.
 const OFFICIAL_DIRS: [&str; 2] = ["data", "datalog"];

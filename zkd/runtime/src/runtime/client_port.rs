@@ -22,14 +22,15 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::MissedTickBehavior;
+use zkd_proto::ids::ConnId;
 use zkd_proto::log;
-
-use crate::ids::ConnId;
-use crate::peer::Input;
-use crate::pipeline::{ServerCnxn, Waker, ZkServer};
-use crate::time::Instant;
+use zkd_proto::time::Instant;
+use zkd_replication::peer::Input;
+use zkd_state::pipeline::{ServerCnxn, Waker, ZkServer};
 
 use self::connection::TaskEnd;
+pub(super) use self::handshake::ClientAcceptor;
+pub(super) use self::threads::ClientThreads;
 use self::threads::{Place, TaskWaker};
 use self::wakeup_limiter::WakeupLimiter;
 use super::inbox::DriverSender;
@@ -39,9 +40,6 @@ use super::os::clock;
 use super::os::memory_budget::MemoryBudget;
 use super::status_source::StatusSource;
 use super::tls::TlsMode;
-
-pub(super) use self::handshake::ClientAcceptor;
-pub(super) use self::threads::ClientThreads;
 
 /// Interval between checks for connections that have timed out without a session.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,12 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use zkd_config::config::Config;
 use zkd_proto::log::warn;
-
-use crate::config::Config;
-use crate::data_state::{DataReason, DataReport};
-use crate::database::IdentityRecord;
-use crate::storage::{Dir, IDENTITY_FILE, ReadOnlyDisk, StorageError};
+use zkd_replication::database::IdentityRecord;
+use zkd_replication::storage::{Dir, IDENTITY_FILE, ReadOnlyDisk, StorageError};
+use zkd_state::data_state::{DataReason, DataReport};
 
 pub(super) const VERSION_DIR: &str = "version-2";
 /// Maximum number of entries of one directory that are examined in the search for a database.

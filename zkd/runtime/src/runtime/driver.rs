@@ -19,21 +19,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
 
 use tokio::sync::{mpsc, watch};
+use zkd_config::config::{Config, ServerAddress};
+use zkd_proto::error::ExitStatus;
+use zkd_proto::event::{PeerEvent, ServerState};
 use zkd_proto::log;
-
-use crate::config::{Config, ServerAddress};
-use crate::error::ExitStatus;
-use crate::event::{PeerEvent, ServerState};
-use crate::identity::{IdentityAction, IdentityExchange};
-use crate::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
-use crate::peer::{DriverCommand, Envelope, Input, PeerConfig, QuorumPeer, StartServing};
-use crate::pipeline::{Delivery, ZkServer};
-use crate::prng::Prng;
-use crate::quorum::CommittedAndNextViews;
-use crate::status::LeaderStatus;
-use crate::time::Instant;
-use crate::zab::learner::LearnerKind;
-use crate::zab::{BatchId, Outgoing, Write};
+use zkd_proto::prng::Prng;
+use zkd_proto::time::Instant;
+use zkd_replication::identity::{IdentityAction, IdentityExchange};
+use zkd_replication::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
+use zkd_replication::peer::{DriverCommand, Envelope, Input, PeerConfig, QuorumPeer, StartServing};
+use zkd_replication::zab::learner::LearnerKind;
+use zkd_replication::zab::{BatchId, Outgoing, Write};
+use zkd_state::pipeline::{Delivery, ZkServer};
+use zkd_state::quorum::CommittedAndNextViews;
 
 use self::metrics::DriverMetrics;
 use self::slow_log::SlowLog;
@@ -48,6 +46,7 @@ use super::quorum_port::{LinkRole, QuorumLinks};
 use super::storage::identity_writer::IdentityWriter;
 use super::storage::inline_sync::policy::InlineSyncPolicy;
 use super::storage::{Job, StorageThread};
+use crate::status::LeaderStatus;
 
 /// A timer that fires this late means that the process was stalled (stopped, swapped out or starved
 /// of CPU). The sockets are then read before the timeout is processed.

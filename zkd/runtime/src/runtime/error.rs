@@ -2,10 +2,11 @@
 
 use std::fmt;
 
+use zkd_proto::error::ExitStatus;
+use zkd_proto::ids::Epoch;
+use zkd_replication::storage::StorageError;
+
 use super::net::BindError;
-use crate::error::ExitStatus;
-use crate::ids::Epoch;
-use crate::storage::StorageError;
 
 /// Error that prevented a server from starting, or made it stop.
 #[derive(Debug, thiserror::Error)]

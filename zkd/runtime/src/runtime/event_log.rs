@@ -12,10 +12,9 @@ use std::os::fd::{AsFd, FromRawFd, RawFd};
 use std::sync::Arc;
 
 use nix::poll::{PollFd, PollFlags, poll};
+use zkd_proto::event::{FeedLine, FeedTarget, PeerEvent, ServerState, SyncMode};
 use zkd_proto::log::{debug, error, info, warn};
-
-use crate::event::{FeedLine, FeedTarget, PeerEvent, ServerState, SyncMode};
-use crate::metrics::{EventMeter, Metrics};
+use zkd_state::metrics::{EventMeter, Metrics};
 
 use super::os::clock::monotonic_us;
 

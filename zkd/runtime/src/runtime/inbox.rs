@@ -5,19 +5,19 @@ use std::task::Poll;
 
 use hashbrown::HashMap;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{LinkId, ServerId, SessionId, Zxid};
+use zkd_proto::record::proto::ReconfigRequest;
+use zkd_proto::time::Instant;
+use zkd_replication::peer::{Input, PacketBatch, RestoreState, TransferError, UnsupportedByLeader};
+use zkd_replication::storage::{RecoveredData, StorageError};
+use zkd_state::pipeline::DriverSubmission;
+use zkd_state::quorum::{ReconfigError, View};
 
 use super::error::SnapshotError;
 use super::net::ReservedPort;
 use super::os::clock;
-use crate::event::ServerState;
-use crate::ids::{LinkId, ServerId, SessionId, Zxid};
-use crate::peer::{Input, PacketBatch, RestoreState, TransferError, UnsupportedByLeader};
-use crate::pipeline::DriverSubmission;
-use crate::quorum::{ReconfigError, View};
-use crate::record::proto::ReconfigRequest;
 use crate::status::{LeaderStatus, ZabPhase};
-use crate::storage::{RecoveredData, StorageError};
-use crate::time::Instant;
 
 /// Message to the driver's event loop.
 pub(super) enum DriverInput {

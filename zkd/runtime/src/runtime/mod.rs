@@ -38,5 +38,7 @@ pub use os::fd_budget::grow_descriptor_table;
 pub use os::ignored_signals::IgnoredSignals;
 pub use os::ip_family::{look_up, set_ipv4_only};
 pub use os::static_glibc::use_builtin_name_services;
-pub use tls::trusted_certificates;
-pub use tls::{LocalTlsClient, SecureStream, TlsClient, TlsReport, check_tls, tls_problems};
+pub use tls::{
+    LocalTlsClient, SecureStream, TlsClient, TlsReport, check_tls, tls_problems,
+    trusted_certificates,
+};

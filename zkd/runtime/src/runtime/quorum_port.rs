@@ -13,7 +13,6 @@ mod outbox;
 mod tests;
 
 use std::collections::BTreeMap;
-
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -27,17 +26,16 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
+use zkd_config::config::ServerSpec;
+use zkd_proto::ids::{LinkId, ServerId, Zxid};
+use zkd_proto::jute::{Record, Writer};
 use zkd_proto::log;
-
-use crate::config::ServerSpec;
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::jute::{Record, Writer};
-use crate::peer::{Input, LinkDecoder, LinkItem, SNAPSHOT_SIGNATURE};
-use crate::pipeline::ZkServer;
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::record::txn::TXN_LEN_MAX;
-use crate::tree::SnapshotCursor;
-use crate::zab::Outgoing;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::record::txn::TXN_LEN_MAX;
+use zkd_replication::peer::{Input, LinkDecoder, LinkItem, SNAPSHOT_SIGNATURE};
+use zkd_replication::zab::Outgoing;
+use zkd_state::pipeline::ZkServer;
+use zkd_state::tree::SnapshotCursor;
 
 use self::outbox::{Outbox, OutboxWriter, Segment};
 use super::election_port::ElectionContact;

@@ -9,27 +9,26 @@ use std::time::UNIX_EPOCH;
 use hashbrown::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use zkd_config::config::{Config, FourLetterWord};
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{ConnId, SessionId, Xid, Zxid};
 use zkd_proto::log;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::time::Instant;
+use zkd_replication::storage::{self, Dir, Disk, RealDisk};
+use zkd_replication::zab::leader::{Leader, LearnerStatus};
+use zkd_replication::zab::learner::LearnerKind;
+use zkd_state::metrics::Metrics;
+use zkd_state::pipeline::{ConnectionStats, Latency, ZkServer};
+use zkd_state::session::session_deadline;
 
-use crate::config::{Config, FourLetterWord};
-use crate::event::ServerState;
-use crate::ids::{ConnId, SessionId, Xid, Zxid};
-use crate::metrics::Metrics;
-use crate::pipeline::{ConnectionStats, Latency, ZkServer};
-use crate::record::opcode::OpCode;
-use crate::session::session_deadline;
+use super::inbox::{DriverSender, PeerStatus};
+use super::os::clock;
 use crate::status::{
     self, ConnectionStatus, LatencyStatus, LeaderStatus, LearnerConnection,
     PeerStatus as PeerSection, ServerMode, ServingStatus, SessionConnection, SessionStatus,
     SideEffect, Status, StatusQuery, WatchStatus,
 };
-use crate::storage::{self, Dir, Disk, RealDisk};
-use crate::time::Instant;
-use crate::zab::leader::{Leader, LearnerStatus};
-use crate::zab::learner::LearnerKind;
-
-use super::inbox::{DriverSender, PeerStatus};
-use super::os::clock;
 
 /// Handles to everything that a [`Status`] is collected from.
 pub(super) struct StatusSource {

@@ -1,4 +1,4 @@
-//! The storage thread: runs [`crate::storage::worker`] on the real disk.
+//! The storage thread: runs [`zkd_replication::storage::worker`] on the real disk.
 //!
 //! It submits all queued batches and then flushes once (group commit). This module adds what the
 //! worker leaves out: the job queue, metrics, and the threads for snapshots, purges and log reads.
@@ -23,22 +23,23 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::oneshot;
+use zkd_config::config::Config;
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, LinkId, Zxid};
 use zkd_proto::log;
-
-use crate::config::Config;
-use crate::database::{
+use zkd_replication::database::{
     FILE_CHECK_INTERVAL_MS, SNAPSHOT_RETRY_MS, SnapshotActivity, SnapshotPlan, Upkeep,
 };
-use crate::event::ServerState;
-use crate::ids::{Epoch, LinkId, Zxid};
-use crate::metrics::Metrics;
-use crate::peer::Input;
-use crate::pipeline::ZkServer;
-use crate::storage::catch_up::{CatchUpReader, durable_end};
-use crate::storage::worker::{self, Completion, Host, WrittenSnapshot};
-use crate::storage::{RealDisk, RecoveredData, Storage, StorageError, purge, snapshot_bytes};
-use crate::tree::DataTree;
-use crate::zab::{BatchId, Write};
+use zkd_replication::peer::Input;
+use zkd_replication::storage::catch_up::{CatchUpReader, durable_end};
+use zkd_replication::storage::worker::{self, Completion, Host, WrittenSnapshot};
+use zkd_replication::storage::{
+    RealDisk, RecoveredData, Storage, StorageError, purge, snapshot_bytes,
+};
+use zkd_replication::zab::{BatchId, Write};
+use zkd_state::metrics::Metrics;
+use zkd_state::pipeline::ZkServer;
+use zkd_state::tree::DataTree;
 
 use self::backlog::DiskBacklog;
 use self::identity_writer::SharedIdentityFiles;
@@ -693,13 +694,14 @@ fn micros(time: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::ids::{SessionId, Xid};
+    use zkd_proto::record::opcode::OpCode;
+    use zkd_proto::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
+    use zkd_replication::storage::StorageOptions;
+    use zkd_replication::zab::Proposal;
+    use zkd_state::pipeline::ServerOptions;
+
     use super::*;
-    use crate::ids::{SessionId, Xid};
-    use crate::pipeline::ServerOptions;
-    use crate::record::opcode::OpCode;
-    use crate::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
-    use crate::storage::StorageOptions;
-    use crate::zab::Proposal;
 
     fn batch(first: i64) -> Job {
         let writes = (first..first + 20).map(|zxid| {
@@ -716,7 +718,7 @@ mod tests {
     }
 
     fn worker(dir: &tempfile::TempDir) -> Worker {
-        let start = crate::time::Instant(0);
+        let start = zkd_proto::time::Instant(0);
         let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
         let options = StorageOptions {
             snap_count: 4,

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-
-use crate::config::{Config, LearnerType, ServerAddress, bracket_host};
-use crate::metrics::Metrics;
+use zkd_config::config::{Config, LearnerType, ServerAddress, bracket_host};
+use zkd_state::metrics::Metrics;
 
 use super::monitor::{self, Number};
 use super::{
@@ -223,7 +222,7 @@ fn serving_response(
                 json!({
                     "zxid": zxid.0,
                     "digest": digest,
-                    "digest_version": crate::tree::digest::VERSION,
+                    "digest_version": zkd_state::tree::digest::VERSION,
                 })
             });
             json!({"digests": digests.collect::<Vec<_>>()})
@@ -232,7 +231,7 @@ fn serving_response(
         Command::LastSnapshot => {
             let (zxid, wall_ms) = status
                 .last_snapshot
-                .unwrap_or((crate::ids::Zxid(-1), -1000));
+                .unwrap_or((zkd_proto::ids::Zxid(-1), -1000));
             json!({"zxid": format!("{:x}", zxid.0), "timestamp": wall_ms / 1000})
         }
         Command::Leader => leader(serving, config),

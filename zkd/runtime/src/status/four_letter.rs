@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
 
-use crate::config::{Config, FourLetterWord, LearnerType, bracket_host, canonical_host};
-use crate::ids::SessionId;
-use crate::metrics::Metrics;
-use crate::record::opcode::OpCode;
+use zkd_config::config::{Config, FourLetterWord, LearnerType, bracket_host, canonical_host};
+use zkd_proto::ids::SessionId;
+use zkd_proto::record::opcode::OpCode;
+use zkd_state::metrics::Metrics;
 
-use super::java_format;
 use super::{
-    BUILT_ON, ConnectionStatus, ServerMode, ServingStatus, SideEffect, Status, VERSION, monitor,
+    BUILT_ON, ConnectionStatus, ServerMode, ServingStatus, SideEffect, Status, VERSION,
+    java_format, monitor,
 };
 
 /// Apache's response while the server is not serving clients.

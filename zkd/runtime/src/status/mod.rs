@@ -15,16 +15,15 @@ mod model;
 mod monitor;
 mod prometheus;
 
-pub use crate::zab::ZabPhase;
 pub use java_format::format_date;
 pub use model::{
     ConnectionStatus, LatencyStatus, LeaderStatus, LearnerConnection, PeerStatus, ProcessStatus,
     ServerMode, ServingStatus, SessionConnection, SessionStatus, Status, WatchStatus,
 };
 pub use prometheus::PrometheusExporter;
-
-use crate::config::{Config, FourLetterWord};
-use crate::metrics::Metrics;
+use zkd_config::config::{Config, FourLetterWord};
+pub use zkd_replication::zab::ZabPhase;
+use zkd_state::metrics::Metrics;
 
 /// The compatible Apache ZooKeeper version, followed by zkd's own. Clients parse the first three
 /// numbers and expect a dash after them.

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use crate::event::SyncMode;
-use crate::ids::{ServerId, SessionId, Xid, Zxid};
-use crate::record::opcode::OpCode;
-use crate::tree::Quota;
-use crate::zab::ZabPhase;
+use zkd_proto::event::SyncMode;
+use zkd_proto::ids::{ServerId, SessionId, Xid, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_replication::zab::ZabPhase;
+use zkd_state::tree::Quota;
 
 /// The role of a serving server, as shown by `Mode:` and `zk_server_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,15 +11,16 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write;
 
-use crate::config::MetricsProvider;
-use crate::event::SyncMode;
-use crate::metrics::{
+use zkd_config::config::MetricsProvider;
+use zkd_proto::event::SyncMode;
+use zkd_state::metrics::{
     ALWAYS_EMPTY_SUMMARIES, ALWAYS_ZERO_COUNTERS, Metrics, Percentiles, SummaryValue, Value,
 };
 
 use super::four_letter::line;
-use super::java_format;
-use super::{BUILT_ON, LeaderStatus, PeerStatus, ServerMode, ServingStatus, Status, VERSION};
+use super::{
+    BUILT_ON, LeaderStatus, PeerStatus, ServerMode, ServingStatus, Status, VERSION, java_format,
+};
 
 /// Prefixes of the counters and gauges that Apache 3.9 lacks. They are integers with any provider.
 const OWN_PREFIXES: [&str; 6] = [
@@ -136,7 +137,7 @@ pub(super) fn visit_numbers(
         emit_metric(emit, &format!("{key}_{name}"), histogram.value());
     });
 
-    for problem in crate::metrics::Problem::ALL {
+    for problem in zkd_state::metrics::Problem::ALL {
         for sid in metrics.problems.servers_with(problem) {
             emit(
                 &format!("{sid}_{}", problem.metric_name()),

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
-use crate::metrics::{
+use zkd_state::metrics::{
     ALWAYS_EMPTY_SUMMARIES, ALWAYS_ZERO_COUNTERS, Distribution, Metrics, PROMETHEUS_STUB_SUMMARIES,
     SummaryValue, TaggedDistribution, Value,
 };
@@ -193,7 +193,7 @@ impl ResponseWriter {
 
     /// Writes a gauge for each server with a partial failure.
     fn problems(&mut self, metrics: &Metrics) {
-        for problem in crate::metrics::Problem::ALL {
+        for problem in zkd_state::metrics::Problem::ALL {
             let (name, servers) = (
                 problem.metric_name(),
                 metrics.problems.servers_with(problem),

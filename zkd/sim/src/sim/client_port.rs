@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use zkd_proto::ids::{ConnId, ServerId};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::xid;
+use zkd_replication::peer::Input;
+use zkd_state::pipeline::{Delivery, DriverSubmission, Request};
 
 use super::client::{Client, Connection};
 use super::driver_bugs::Mutation;
 use super::profile::NoQuorumFeature;
 use super::server::{ConnWaker, ServedConnection};
 use super::world::{Event, World};
-use crate::ids::{ConnId, ServerId};
-use crate::peer::Input;
-use crate::pipeline::{Delivery, DriverSubmission, Request};
-use crate::record::opcode::OpCode;
-use crate::record::proto::xid;
 
 /// Input that reaches a server's host on a client connection. The kernel accepts it even while the
 /// process is paused.

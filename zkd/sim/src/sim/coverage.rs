@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::event::{PeerEvent, SyncMode};
+use zkd_proto::event::{PeerEvent, SyncMode};
 
 macro_rules! coverage {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {

@@ -1,18 +1,19 @@
 //! Injects faults into a server's data: purges, bit flips, lost files and a diverged tree. Also
 //! simulates the operator who repairs a corrupt database.
 
+use zkd_proto::ids::{Epoch, ServerId, SessionId, Xid};
+use zkd_proto::prng::Prng;
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
+use zkd_replication::storage::faulty_disk::FaultyDisk;
+use zkd_replication::storage::{self, Dir, Disk};
+use zkd_state::pipeline::Delivery;
+
 use super::lifecycle::Expectation;
 use super::profile::LogPlace;
 use super::server::SimServer;
 use super::world::{Event, World};
-use crate::ids::{Epoch, ServerId, SessionId, Xid};
-use crate::pipeline::Delivery;
-use crate::prng::Prng;
-use crate::record::data::Acl;
-use crate::record::opcode::OpCode;
-use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
-use crate::storage::faulty_disk::FaultyDisk;
-use crate::storage::{self, Dir, Disk};
 
 /// Znode that is injected to make a server's tree diverge from the leader's.
 pub(super) const DIVERGENT_ZNODE: &str = "/strange";

@@ -1,10 +1,11 @@
 //! Partial failures: one server at a time is half broken. Half of these failures outlast the fault
 //! phase, so the others must serve the final workload without that server.
 
+use zkd_proto::ids::ServerId;
+use zkd_replication::peer::Input;
+
 use super::faults::Degradation;
 use super::world::{Event, World};
-use crate::ids::ServerId;
-use crate::peer::Input;
 
 impl World {
     /// Returns true if a partial failure may begin. Two thirds of the seeds have none, and so reach

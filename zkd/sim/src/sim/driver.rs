@@ -1,5 +1,19 @@
 //! Drives the simulated servers with events, in place of the runtime's sockets and threads.
 
+use zkd_proto::event::PeerEvent;
+use zkd_proto::ids::{LinkId, ServerId, Zxid};
+use zkd_proto::jute::Record;
+use zkd_proto::record::quorum::packet;
+use zkd_proto::record::txn::TxnRecord;
+use zkd_replication::identity::IdentityAction;
+use zkd_replication::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
+use zkd_replication::peer::{DriverCommand, Envelope, Input, QuorumPeer, StartServing};
+use zkd_replication::storage::catch_up::durable_end;
+use zkd_replication::storage::worker::SnapshotStep;
+use zkd_replication::zab::{BatchId, Outgoing, Write};
+use zkd_state::pipeline::Delivery;
+use zkd_state::quorum::CommittedAndNextViews;
+
 use super::check::TxnDelivery;
 use super::data_faults::DIVERGENT_ZNODE;
 use super::driver_bugs::Mutation;
@@ -8,19 +22,6 @@ use super::network::LinkEnd;
 use super::server::Process;
 use super::storage::{Job, JobResult, UpkeepJob};
 use super::world::{Event, World};
-use crate::event::PeerEvent;
-use crate::identity::IdentityAction;
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::jute::Record;
-use crate::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
-use crate::peer::{DriverCommand, Envelope, Input, QuorumPeer, StartServing};
-use crate::pipeline::Delivery;
-use crate::quorum::CommittedAndNextViews;
-use crate::record::quorum::packet;
-use crate::record::txn::TxnRecord;
-use crate::storage::catch_up::durable_end;
-use crate::storage::worker::SnapshotStep;
-use crate::zab::{BatchId, Outgoing, Write};
 
 /// Duration of the occasional long fsync of a healthy disk.
 const LONG_FSYNC_US: u64 = 400_000;

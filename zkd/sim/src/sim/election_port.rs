@@ -7,12 +7,13 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::ServerId;
+use zkd_replication::election::{self, Notification};
+use zkd_replication::peer::Input;
+
 use super::network::Network;
 use super::world::{Event, World};
-use crate::election::{self, Notification};
-use crate::event::ServerState;
-use crate::ids::ServerId;
-use crate::peer::Input;
 
 /// Timeout of a connect (`cnxTimeout`) and of unacknowledged data (`syncLimit` ticks).
 const CONNECTION_TIMEOUT_US: u64 = 5_000_000;

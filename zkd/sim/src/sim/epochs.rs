@@ -1,11 +1,12 @@
 //! Follows the events that servers report: checks each new epoch, and injects faults at its start.
 
+use zkd_proto::event::PeerEvent;
+use zkd_proto::ids::{Epoch, ServerId};
+
 use super::check::HistoryPoint;
 use super::scripted;
 use super::server::SimServer;
 use super::world::{Event, World};
-use crate::event::PeerEvent;
-use crate::ids::{Epoch, ServerId};
 
 impl World {
     /// Records an event that a server reports.

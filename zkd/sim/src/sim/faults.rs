@@ -1,8 +1,9 @@
 //! The faults of a run, drawn from its seed.
 
+use zkd_proto::ids::ServerId;
+use zkd_proto::prng::Prng;
+
 use super::profile::RunProfile;
-use crate::ids::ServerId;
-use crate::prng::Prng;
 
 /// Directions of the traffic between a group of servers and the others, as seen from the group.
 #[derive(Clone, Copy)]

@@ -1,11 +1,12 @@
 //! Stops a server, damages any one of its files, and lets the servers start in any order.
 
+use zkd_proto::ids::ServerId;
+use zkd_proto::prng::Prng;
+use zkd_replication::storage::faulty_disk::{FaultyDisk, FileDamage};
+use zkd_replication::storage::{Dir, Disk};
+
 use super::lifecycle::Expectation;
 use super::world::{Event, World};
-use crate::ids::ServerId;
-use crate::prng::Prng;
-use crate::storage::faulty_disk::{FaultyDisk, FileDamage};
-use crate::storage::{Dir, Disk};
 
 impl World {
     /// Sometimes copies the files of the corruptible server, as the source of older copies.

@@ -10,6 +10,14 @@
 
 use std::io::ErrorKind;
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::time::Instant;
+use zkd_replication::database::{FILE_CHECK_INTERVAL_MS, StartError};
+use zkd_replication::peer::Input;
+use zkd_replication::storage::{self, Dir, Disk, IDENTITY_FILE, StorageError};
+use zkd_state::data_state::{DataReason, DataState};
+
 use super::Violation;
 use super::check::HistoryPoint;
 use super::oracle::OracleGrant;
@@ -17,13 +25,6 @@ use super::profile::LogPlace;
 use super::server::Recovery;
 use super::storage::{JobResult, UpkeepJob};
 use super::world::{Event, World};
-use crate::data_state::{DataReason, DataState};
-use crate::database::{FILE_CHECK_INTERVAL_MS, StartError};
-use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::peer::Input;
-use crate::storage::{self, Dir, Disk, IDENTITY_FILE, StorageError};
-use crate::time::Instant;
 
 /// What the next start of a server must recover.
 #[derive(Clone, Copy, Debug)]

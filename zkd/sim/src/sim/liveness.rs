@@ -8,12 +8,13 @@
 
 use std::collections::BTreeSet;
 
+use zkd_proto::ids::{ServerId, Zxid};
+use zkd_state::quorum::{QuorumVerifier, View};
+
 use super::Violation;
 use super::network::LinkEnd;
 use super::server::{SimServer, TICK_MS};
 use super::world::{Event, World};
-use crate::ids::{ServerId, Zxid};
-use crate::quorum::{QuorumVerifier, View};
 
 /// Interval between liveness checks.
 const CHECK_INTERVAL_US: u64 = 100_000;

@@ -45,5 +45,4 @@ pub use coverage::Coverage;
 pub use driver_bugs::Mutation;
 pub use scripted::ScriptedEnsemble;
 pub use world::{Outcome, Plan, World};
-
-pub use crate::storage::faulty_disk::{FaultyDisk, FaultyFile};
+pub use zkd_replication::storage::faulty_disk::{FaultyDisk, FaultyFile};

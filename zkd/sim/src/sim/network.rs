@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::ids::{LinkId, ServerId};
-use crate::prng::Prng;
+use zkd_proto::ids::{LinkId, ServerId};
+use zkd_proto::prng::Prng;
 
 /// One end of a quorum link: a server and its id for the link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

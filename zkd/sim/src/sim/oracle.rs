@@ -2,9 +2,10 @@
 //! `docs/operate/membership.md`, but otherwise lets either server continue alone at any time,
 //! whether or not the other has failed.
 
+use zkd_proto::ids::{ServerId, Zxid};
+use zkd_replication::peer::Input;
+
 use super::world::World;
-use crate::ids::{ServerId, Zxid};
-use crate::peer::Input;
 
 /// The permission that the oracle has currently given.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

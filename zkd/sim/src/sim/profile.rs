@@ -3,9 +3,9 @@
 //! Each seed enables only some of them. A run with all at once would take long and exercise each
 //! one only a little.
 
-use crate::ids::ServerId;
-use crate::prng::Prng;
-use crate::quorum::View;
+use zkd_proto::ids::ServerId;
+use zkd_proto::prng::Prng;
+use zkd_state::quorum::View;
 
 /// Parameters of one run, drawn from its seed.
 #[derive(Clone, Debug)]

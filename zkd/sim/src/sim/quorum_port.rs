@@ -6,14 +6,15 @@
 
 use std::collections::VecDeque;
 
+use zkd_proto::ids::{ServerId, Zxid};
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_replication::peer::{Input, LinkDecoder, LinkItem, QuorumPeer, SNAPSHOT_SIGNATURE};
+use zkd_state::tree::SnapshotCursor;
+
 use super::network::LinkEnd;
 use super::server::TICK_MS;
 use super::world::{Event, World};
-use crate::ids::{ServerId, Zxid};
-use crate::jute::{Record, Writer};
-use crate::peer::{Input, LinkDecoder, LinkItem, QuorumPeer, SNAPSHOT_SIGNATURE};
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::tree::SnapshotCursor;
 
 /// Number of znodes sent in one step of a snapshot.
 const SNAPSHOT_STEP_NODES: usize = 8;

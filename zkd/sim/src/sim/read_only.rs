@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use zkd_proto::client::{self, FrameDecoder, SessionState};
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{ConnId, ServerId, Xid};
+use zkd_proto::jute::{Reader, Record};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{ConnectRequest, ReplyHeader};
+use zkd_proto::time::Now;
 
 use super::Violation;
 use super::server::{ConnWaker, Process};
 use super::world::World;
-use crate::client::{self, FrameDecoder, SessionState};
-use crate::error::ErrorCode;
-use crate::ids::{ConnId, ServerId, Xid};
-use crate::jute::{Reader, Record};
-use crate::record::opcode::OpCode;
-use crate::record::proto::{ConnectRequest, ReplyHeader};
-use crate::time::Now;
 
 /// The requests of a probe, each with its expected result code.
 const PROBE_REQUESTS: [(OpCode, ErrorCode); 3] = [

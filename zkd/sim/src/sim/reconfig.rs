@@ -1,11 +1,12 @@
 //! Draws random reconfigurations, and injects faults while they are in progress.
 
+use zkd_proto::ids::ServerId;
+use zkd_proto::record::proto::ReconfigRequest;
+use zkd_state::quorum::CommittedAndNextViews;
+
 use super::faults::Directions;
 use super::profile::server_line;
 use super::world::{Event, World};
-use crate::ids::ServerId;
-use crate::quorum::CommittedAndNextViews;
-use crate::record::proto::ReconfigRequest;
 
 impl World {
     /// Draws a reconfig request that changes one server or replaces the whole member list.

@@ -3,12 +3,13 @@
 
 use std::fmt::Write as _;
 
+use zkd_proto::ids::ServerId;
+use zkd_proto::prng::Prng;
+use zkd_proto::record::opcode::OpCode;
+
 use super::network::Network;
 use super::profile::{RunProfile, ensemble};
 use super::world::{Plan, World};
-use crate::ids::ServerId;
-use crate::prng::Prng;
-use crate::record::opcode::OpCode;
 
 /// Round-trip time of every link. A scripted fsync takes 1 ms, or 30 ms on a slow disk.
 const ROUND_TRIP_US: u64 = 20_000;

@@ -1,14 +1,15 @@
 //! Scripted runs for textbook scenarios. There are no random faults, all delays are constant, and
 //! the servers' events form a readable transcript.
 
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::ids::{ServerId, Zxid};
+use zkd_proto::prng::Prng;
+
 use super::driver_bugs::Mutation;
 use super::faults::Directions;
 use super::network::Network;
 use super::profile::RunProfile;
 use super::world::{Plan, START_US, World};
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::{ServerId, Zxid};
-use crate::prng::Prng;
 
 /// Simulated ensemble in which only the scripted actions happen.
 pub struct ScriptedEnsemble {

@@ -5,6 +5,23 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use zkd_config::config::{FeatureConfig, ThrottleConfig};
+use zkd_proto::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
+use zkd_proto::time::Instant;
+use zkd_replication::database::{
+    DataDirs, Database, IdentityFiles, StartError, StartSettings, Upkeep,
+};
+use zkd_replication::identity::{IdentityExchange, SharedIdentity};
+use zkd_replication::peer::dispatch::BatchesAwaitingFsync;
+use zkd_replication::peer::{LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
+use zkd_replication::storage::faulty_disk::FaultyDisk;
+use zkd_replication::storage::worker::Worker;
+use zkd_replication::storage::{RecoveryNote, Storage, StorageOptions};
+use zkd_replication::zab::FlowLimits;
+use zkd_state::auth::AuthConfig;
+use zkd_state::data_state::DataReport;
+use zkd_state::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
+use zkd_state::quorum::{CommittedAndNextViews, QuorumVerifier, ReconfigRules, View};
 
 use super::client::Connection;
 use super::client_port::ClientInput;
@@ -16,21 +33,6 @@ use super::quorum_port::SnapshotTransfer;
 use super::slow_reads::LogReads;
 use super::storage::{DroppedFiles, Job, Snapshots};
 use super::world::Event;
-use crate::auth::AuthConfig;
-use crate::config::{FeatureConfig, ThrottleConfig};
-use crate::data_state::DataReport;
-use crate::database::{DataDirs, Database, IdentityFiles, StartError, StartSettings, Upkeep};
-use crate::identity::{IdentityExchange, SharedIdentity};
-use crate::ids::{ConnId, Epoch, LinkId, ServerId, Zxid};
-use crate::peer::dispatch::BatchesAwaitingFsync;
-use crate::peer::{LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
-use crate::pipeline::{PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
-use crate::quorum::{CommittedAndNextViews, QuorumVerifier, ReconfigRules, View};
-use crate::storage::faulty_disk::FaultyDisk;
-use crate::storage::worker::Worker;
-use crate::storage::{RecoveryNote, Storage, StorageOptions};
-use crate::time::Instant;
-use crate::zab::FlowLimits;
 
 /// Length of a tick. It is short, so that a run spans many ticks.
 pub(super) const TICK_MS: u64 = 1_000;
@@ -288,7 +290,9 @@ impl SimServer {
             },
             my_id: config.my_id,
             has_disposable_logs: profile.log_place == LogPlace::DisposableVolume,
-            retained_snapshots: profile.purge.then_some(crate::storage::RETAIN_MIN),
+            retained_snapshots: profile
+                .purge
+                .then_some(zkd_replication::storage::RETAIN_MIN),
             ..StartSettings::default()
         };
 

@@ -12,12 +12,13 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::ids::{ServerId, SessionId, Zxid};
+use zkd_proto::record::txn::TxnRecord;
+
 use super::Violation;
 use super::check::is_expiry;
 use super::profile::NoQuorumFeature;
 use super::world::World;
-use crate::ids::{ServerId, SessionId, Zxid};
-use crate::record::txn::TxnRecord;
 
 /// How long a resumed process may take to handle its overdue timers.
 const RESUME_GRACE_US: u64 = 20_000;

@@ -5,17 +5,17 @@
 //! Loading a database takes no time, because its cost is expected to depend on the files.
 
 use bytes::Bytes;
+use zkd_proto::ids::{LinkId, ServerId, Zxid};
+use zkd_replication::peer::Input;
+use zkd_replication::storage::catch_up::CatchUpReader;
+use zkd_replication::storage::faulty_disk::FaultyDisk;
+use zkd_replication::storage::{LogReader, Storage, StorageError};
 
 use super::driver_bugs::Mutation;
 use super::profile::RunProfile;
 use super::server::{Process, TIGHT_LIMITS};
 use super::storage::JobResult;
 use super::world::{Event, World};
-use crate::ids::{LinkId, ServerId, Zxid};
-use crate::peer::Input;
-use crate::storage::catch_up::CatchUpReader;
-use crate::storage::faulty_disk::FaultyDisk;
-use crate::storage::{LogReader, Storage, StorageError};
 
 /// Time that a slow disk takes to read one byte: 10 KB/s.
 const SLOW_READ_US_PER_BYTE: u64 = 100;

@@ -1,26 +1,26 @@
 //! The simulator's counterpart of the storage thread: it feeds queued jobs to the production
-//! [`Worker`](crate::storage::worker::Worker) and advances fuzzy snapshots in small steps, so that
+//! [`Worker`](zkd_replication::storage::worker::Worker) and advances fuzzy snapshots in small steps, so that
 //! transactions and crashes fall between the steps.
 
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, LinkId, Zxid};
+use zkd_replication::database::{
+    COMMIT_WAIT_MAX_MS, SNAPSHOT_RETRY_MS, SetAside, SnapshotActivity, SnapshotPlan,
+};
+use zkd_replication::peer::Input;
+use zkd_replication::storage::faulty_disk::FaultyDisk;
+use zkd_replication::storage::worker::{Completion, FuzzySnapshot, Host, SnapshotStep};
+use zkd_replication::storage::{Compression, Dir, Disk, RecoveredData, Storage, StorageError};
+use zkd_replication::zab::{BatchId, Write};
+use zkd_state::pipeline::ZkServer;
+use zkd_state::quorum::CommittedAndNextViews;
+use zkd_state::tree::DataTree;
 
 use super::driver_bugs::Mutation;
 use super::server::Process;
-use crate::database::{
-    COMMIT_WAIT_MAX_MS, SNAPSHOT_RETRY_MS, SetAside, SnapshotActivity, SnapshotPlan,
-};
-use crate::event::ServerState;
-use crate::ids::{Epoch, LinkId, Zxid};
-use crate::peer::Input;
-use crate::pipeline::ZkServer;
-use crate::quorum::CommittedAndNextViews;
-use crate::storage::faulty_disk::FaultyDisk;
-use crate::storage::worker::{Completion, FuzzySnapshot, Host, SnapshotStep};
-use crate::storage::{Compression, Dir, Disk, RecoveredData, Storage, StorageError};
-use crate::tree::DataTree;
-use crate::zab::{BatchId, Write};
 
 /// Number of znodes written in one step of a periodic snapshot.
 const SNAPSHOT_STEP_NODES: usize = 4;

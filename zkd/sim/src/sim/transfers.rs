@@ -3,10 +3,11 @@
 //! The transfers are independent of the other faults, so they meet partitions, half-broken servers
 //! and reconfigurations. They have their own random stream, and only some runs have any.
 
+use zkd_proto::ids::ServerId;
+use zkd_proto::prng::Prng;
+
 use super::faults::Directions;
 use super::world::{Event, World};
-use crate::ids::ServerId;
-use crate::prng::Prng;
 
 /// Salt that separates the transfers' random stream from the seed's other streams.
 const TRANSFER_PRNG_SALT: u64 = 0x7472_616e_7366_6572;

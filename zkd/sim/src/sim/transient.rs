@@ -1,8 +1,9 @@
 //! Transient faults: pauses and cuts of 0.5 to 8 s, which heal by themselves.
 
+use zkd_proto::ids::ServerId;
+
 use super::faults::{Fault, TransientFault};
 use super::world::{Event, World};
-use crate::ids::ServerId;
 
 /// Longest time until TCP retransmits after a cut has healed, in µs.
 const RETRANSMIT_MAX_US: u64 = 1_000_000;
@@ -59,9 +60,10 @@ impl World {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::prng::Prng;
+
     use super::TransientFault::{Cut, Pause};
     use super::*;
-    use crate::prng::Prng;
     use crate::sim::Plan;
     use crate::sim::network::Network;
     use crate::sim::profile::RunProfile;

@@ -6,6 +6,13 @@ use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use zkd_proto::ids::{ConnId, LinkId, ServerId, Zxid};
+use zkd_proto::prng::Prng;
+use zkd_proto::time::{Instant, Now};
+use zkd_replication::peer::Input;
+use zkd_state::data_state::{DataState, are_different_ids};
+use zkd_state::quorum::View;
+
 use super::check::CheckerState;
 use super::client::{Client, Connection};
 use super::client_port::ClientInput;
@@ -23,12 +30,6 @@ use super::scripted;
 use super::server::{Process, SimServer};
 use super::sessions::ExpiryTimes;
 use super::transfers::Transfers;
-use crate::data_state::{DataState, are_different_ids};
-use crate::ids::{ConnId, LinkId, ServerId, Zxid};
-use crate::peer::Input;
-use crate::prng::Prng;
-use crate::quorum::View;
-use crate::time::{Instant, Now};
 
 /// Settings of one simulation run.
 #[derive(Clone, Copy, Debug)]

@@ -55,7 +55,7 @@ pub(super) struct ConnectArgs {
 /// Parses a duration such as `5s`. A plain number means milliseconds.
 pub(super) fn parse_session_timeout(text: &str) -> Result<Duration, String> {
     let plain = text.parse().map(Duration::from_millis);
-    let timeout = plain.or_else(|_| zkd::time::parse_duration(text))?;
+    let timeout = plain.or_else(|_| zkd_proto::time::parse_duration(text))?;
     match u32::try_from(timeout.as_millis()) {
         Ok(1..) => Ok(timeout),
         _ => Err("expected a duration between 1ms and 49d".to_owned()),

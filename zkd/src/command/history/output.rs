@@ -9,7 +9,7 @@ use zkd::ids::{SessionId, Zxid};
 use zkd::record::data::Acl;
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::{Txn, TxnRecord};
-use zkd::tree::{EphemeralKind, NodeRef};
+use zkd_state::tree::{EphemeralKind, NodeRef};
 
 use super::super::changes::{Change, ChangeKind};
 use super::super::format;

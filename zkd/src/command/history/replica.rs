@@ -3,7 +3,7 @@
 use zkd::ids::Zxid;
 use zkd::path;
 use zkd::record::txn::TxnRecord;
-use zkd::tree::DataTree;
+use zkd_state::tree::DataTree;
 
 use super::super::timeline::{Segment, SnapshotName, Timeline};
 use super::output::Notice;

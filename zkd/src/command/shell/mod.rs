@@ -17,14 +17,15 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::{Args, CommandFactory};
 use zkd::client::ConnectString;
 use zkd::error::ExitStatus;
-use zkd::status::VERSION;
+use zkd_runtime::status::VERSION;
 
 use self::editor::Terminal;
 use self::error::ShellError;

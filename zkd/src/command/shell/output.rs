@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
 use zkd::record::data::{Acl, Stat};
-use zkd::status::format_date;
+use zkd_runtime::status::format_date;
 
 use crate::command::format::{escape_control, perm_letters};
 

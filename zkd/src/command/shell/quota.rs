@@ -5,7 +5,7 @@
 //! `ListQuotaCommand`, `DelQuotaCommand`.
 
 use zkd::path::{QUOTA, parent};
-use zkd::tree::{LIMITS, QuotaValues, STATS};
+use zkd_state::tree::{LIMITS, QuotaValues, STATS};
 
 use super::error::ShellError;
 use super::grammar::{DelQuota, SetQuota};

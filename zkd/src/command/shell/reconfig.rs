@@ -1,10 +1,10 @@
 //! The `config` and `reconfig` commands. The chroot does not apply to `/zookeeper/config`.
 
-use zkd::config::{Membership, bracket_host};
 use zkd::jute::Record;
 use zkd::path::CONFIG;
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{DataResponse, ReconfigRequest};
+use zkd_config::config::{Membership, bracket_host};
 
 use super::error::ShellError;
 use super::grammar::{ConfigArgs, ReconfigArgs};
@@ -53,7 +53,7 @@ pub(super) fn change(
     let mut new_members = lower(&args.members);
     if let Some(file) = &args.file {
         let name = file.display().to_string();
-        let text = zkd::config_files::read_text(file.as_ref());
+        let text = zkd_runtime::config_files::read_text(file.as_ref());
         let text =
             text.map_err(|error| ShellError::usage(format!("{name}: failed to read: {error}")))?;
         let members = Membership::parse_file(&text, &name);

@@ -16,13 +16,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use zkd::error::ExitStatus;
+use zkd_config::config::Config;
+use zkd_runtime::runtime::LocalTlsClient;
 
 use self::srvr::SrvrResult;
 use self::target::Target;
 use super::{CommandError, print, print_stderr};
-use zkd::config::Config;
-use zkd::error::ExitStatus;
-use zkd::runtime::LocalTlsClient;
 
 /// Maximum number of response bytes to read. A `srvr` response has about 300.
 const RESPONSE_BYTES_MAX: u64 = 64 << 10;
@@ -171,7 +171,7 @@ fn query_host(
 ) {
     // The receiver is gone if another address has already succeeded.
     let send = |answer| drop(results.send(answer));
-    let found = match zkd::runtime::look_up(host, port).map_err(io::Error::from) {
+    let found = match zkd_runtime::runtime::look_up(host, port).map_err(io::Error::from) {
         Ok(found) => found,
         Err(error) => {
             let name = target::format_address(host, port);
@@ -258,7 +258,7 @@ fn describe_error(error: &io::Error) -> String {
 
 /// Parses a duration such as `5s`, `500ms` or `1.5s`. A plain number means seconds.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let time = zkd::time::parse_wait(text).ok();
+    let time = zkd_proto::time::parse_wait(text).ok();
     time.filter(|time| *time >= Duration::from_millis(1))
         .ok_or_else(|| "expected a duration such as 5s or 500ms".to_owned())
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use zkd::error::ExitStatus;
 use zkd::ids::Zxid;
 use zkd::jute::DecodeError;
-use zkd::storage::StorageError;
+use zkd_replication::storage::StorageError;
 
 use super::super::CommandError;
 use super::Coverage;

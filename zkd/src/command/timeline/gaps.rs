@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use zkd::ids::Zxid;
 use zkd::path;
 use zkd::record::txn::Txn;
-use zkd::tree::{DataTree, NodeRef};
+use zkd_state::tree::{DataTree, NodeRef};
 
 use super::super::CommandError;
 use super::super::changes::{self, Change, ChangeKind};

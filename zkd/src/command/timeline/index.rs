@@ -1,7 +1,7 @@
 //! Builds a [`Timeline`]: scans the transaction logs and finds the gaps in them.
 
 use zkd::ids::Zxid;
-use zkd::storage::{self, Dir, Disk, LogFileScanner, LogItem, ReadOnlyDisk, offline};
+use zkd_replication::storage::{self, Dir, Disk, LogFileScanner, LogItem, ReadOnlyDisk, offline};
 
 use super::super::progress::Progress;
 use super::super::{CommandError, print_stderr};

@@ -8,7 +8,7 @@ use std::fmt;
 use zkd::ids::Zxid;
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::TxnRecord;
-use zkd::tree::digest;
+use zkd_state::tree::digest;
 
 use super::super::progress::Progress;
 use super::super::{CommandError, print_stderr};

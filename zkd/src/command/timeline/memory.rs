@@ -2,12 +2,13 @@
 //! server, because the kernel would then kill the server too.
 
 use std::sync::Once;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::Duration;
 
 use zkd::error::ExitStatus;
-use zkd::status::ProcessStatus;
+use zkd_runtime::status::ProcessStatus;
 
 use super::super::print_stderr;
 

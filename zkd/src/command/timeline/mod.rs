@@ -23,7 +23,7 @@ use std::fmt;
 use zkd::ids::Zxid;
 use zkd::jute::{Reader, Record};
 use zkd::record::txn::{TxnHeader, TxnRecord};
-use zkd::storage::{Dir, Disk, LogFileScanner, LogItem, LogRecord};
+use zkd_replication::storage::{Dir, Disk, LogFileScanner, LogItem, LogRecord};
 
 pub(super) use self::error::TimelineError;
 pub(super) use self::locate::{Position, Selection};

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use zkd::storage::{Dir, Disk, ReadOnlyDisk, StorageError};
+use zkd_replication::storage::{Dir, Disk, ReadOnlyDisk, StorageError};
 
 /// Number of file descriptors that are left for other purposes.
 const SPARE_DESCRIPTORS: u64 = 64;
@@ -102,7 +102,7 @@ impl Disk for PinnedDisk {
 mod tests {
     use std::fs;
 
-    use zkd::storage::DiskFile;
+    use zkd_replication::storage::DiskFile;
 
     use super::*;
 

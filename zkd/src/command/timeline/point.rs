@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use time::OffsetDateTime;
 use zkd::ids::Zxid;
-use zkd::time::{WallTimeError, parse_wall_time_ms};
+use zkd_proto::time::{WallTimeError, parse_wall_time_ms};
 
 use super::super::format;
 

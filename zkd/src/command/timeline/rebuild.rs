@@ -7,8 +7,8 @@
 
 use zkd::ids::Zxid;
 use zkd::path;
-use zkd::storage::offline::{self, VerifiedSnapshot};
-use zkd::tree::DataTree;
+use zkd_replication::storage::offline::{self, VerifiedSnapshot};
+use zkd_state::tree::DataTree;
 
 use super::super::progress::Progress;
 use super::super::walk::{self, SubtreeWalk};

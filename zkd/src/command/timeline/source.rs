@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use zkd::ids::Zxid;
-use zkd::storage::backup::{self, SnapshotOnlyDirKind};
-use zkd::storage::{self, Dir, Disk, StorageError};
-use zkd::tree::DataTree;
+use zkd_replication::storage::backup::{self, SnapshotOnlyDirKind};
+use zkd_replication::storage::{self, Dir, Disk, StorageError};
+use zkd_state::tree::DataTree;
 
 use super::super::data_dirs::{self, DataDirs};
 use super::super::progress::Progress;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use zkd::error::ExitStatus;
-use zkd::metrics::activity::{ActivityReport, Member, ServerReport, SortKey};
+use zkd_state::metrics::activity::{ActivityReport, Member, ServerReport, SortKey};
 
 use crate::command::admin_client::{AdminClient, AdminError, AdminRequest, AdminUrl, Endpoint};
 

@@ -15,7 +15,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::SignalFd;
 use nix::sys::termios::{self, LocalFlags, SetArg, SpecialCharacterIndices, Termios};
 use zkd::error::ExitStatus;
-use zkd::metrics::activity::SortKey;
+use zkd_state::metrics::activity::SortKey;
 
 use super::collect::{Collector, TopView};
 use super::render::{self, Line};

@@ -13,7 +13,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use zkd::error::ExitStatus;
-use zkd::metrics::activity::SortKey;
+use zkd_state::metrics::activity::SortKey;
 
 use self::collect::Collector;
 use super::admin_client::{AdminArgs, AdminClient, Endpoint};

@@ -4,7 +4,7 @@
 //! it is a lower bound.
 
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
-use zkd::metrics::activity::{Row, SortKey, Table};
+use zkd_state::metrics::activity::{Row, SortKey, Table};
 
 use super::collect::TopView;
 
@@ -327,7 +327,7 @@ pub(super) fn wrap(text: &str, width: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use zkd::metrics::activity::ActivityReport;
+    use zkd_state::metrics::activity::ActivityReport;
 
     use super::*;
 

@@ -11,7 +11,7 @@ use clap::Args;
 use serde::Serialize;
 use zkd::error::ExitStatus;
 use zkd::ids::Zxid;
-use zkd::tree::{DataTree, NodeRef};
+use zkd_state::tree::{DataTree, NodeRef};
 
 use super::super::timeline::{Point, Selection, SourceArgs};
 use super::super::walk::{self, SubtreeWalk};

@@ -13,7 +13,7 @@ use zkd::record::opcode::OpCode;
 use zkd::record::proto::{
     CreateRequest, CreateTtlRequest, MultiHeader, PathVersionRequest, SetAclRequest, SetDataRequest,
 };
-use zkd::tree::EphemeralKind;
+use zkd_state::tree::EphemeralKind;
 
 use super::super::connection::{
     BATCH_ZNODES, Connection, ConnectionError, Lookup, Request, error_name, read_request,

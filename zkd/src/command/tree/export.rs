@@ -9,7 +9,7 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 use zkd::error::ExitStatus;
 use zkd::ids::Zxid;
-use zkd::tree::{EphemeralKind, NodeRef};
+use zkd_state::tree::{EphemeralKind, NodeRef};
 
 use super::super::CommandError;
 use super::super::progress::Progress;

@@ -15,12 +15,12 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
-use zkd::auth;
 use zkd::ids::SessionId;
 use zkd::path;
 use zkd::record::data::{Acl, Id, perms};
-use zkd::status::ProcessStatus;
-use zkd::tree::{EphemeralKind, TTL_MS_MAX};
+use zkd_runtime::status::ProcessStatus;
+use zkd_state::auth;
+use zkd_state::tree::{EphemeralKind, TTL_MS_MAX};
 
 use super::super::{print_stderr, walk};
 use super::export::FORMAT;

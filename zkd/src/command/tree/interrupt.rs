@@ -1,7 +1,8 @@
 //! Defers SIGINT, SIGTERM and SIGHUP while a restore writes, so that it can remove its temporary
 //! ACLs. A second signal ends the process at once.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 
 use nix::sys::signal::{self, SigSet, Signal};

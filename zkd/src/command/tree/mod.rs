@@ -20,7 +20,7 @@ use std::io::Write;
 use clap::{Args, Subcommand};
 use zkd::error::ExitStatus;
 use zkd::record::data::Acl;
-use zkd::tree::{DataTree, EphemeralKind};
+use zkd_state::tree::{DataTree, EphemeralKind};
 
 use super::timeline::{PointArgs, Position, SourceArgs};
 use super::walk::SubtreeWalk;

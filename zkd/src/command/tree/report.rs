@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use zkd::error::ExitStatus;
-use zkd::tree::EphemeralKind;
+use zkd_state::tree::EphemeralKind;
 
 use super::super::znode_text::{self, DataPreview, counted};
 use super::super::{CommandError, format, print_stderr};

@@ -1,6 +1,5 @@
 //! Reads the live counterpart of each wanted znode, and compares the two.
 
-use zkd::auth;
 use zkd::client::Response;
 use zkd::ids::Zxid;
 use zkd::jute::Reader;
@@ -8,6 +7,7 @@ use zkd::path;
 use zkd::record::data::{Acl, Id, Stat, perms};
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{AclResponse, ChildrenStatResponse, ClientInfo, DataResponse};
+use zkd_state::auth;
 
 use super::super::connection::{BATCH_ZNODES, Connection, ConnectionError, Lookup, read_request};
 use super::super::progress::Progress;

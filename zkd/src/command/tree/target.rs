@@ -4,7 +4,7 @@ use clap::Args;
 use zkd::client::ConnectString;
 use zkd::path;
 use zkd::record::data::Acl;
-use zkd::tree::{EphemeralKind, NodeRef};
+use zkd_state::tree::{EphemeralKind, NodeRef};
 
 use super::super::connection::ConnectArgs;
 use super::super::{CommandError, walk, znode_text};

@@ -14,7 +14,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use zkd::error::ExitStatus;
 use zkd::ids::Zxid;
-use zkd::storage::{self, LogFileScanner, LogItem, LogRecord};
+use zkd_replication::storage::{self, LogFileScanner, LogItem, LogRecord};
 
 use super::data_owner::DataOwner;
 use super::{CommandError, data_dirs, format, print};

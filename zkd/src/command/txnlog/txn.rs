@@ -9,8 +9,8 @@ use zkd::jute::{DecodeError, Reader};
 use zkd::record::data::Acl;
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::{MultiOp, Txn, TxnRecord};
-use zkd::status::format_date;
-use zkd::storage::LogRecord;
+use zkd_replication::storage::LogRecord;
+use zkd_runtime::status::format_date;
 
 use super::super::format;
 

@@ -18,19 +18,18 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use hashbrown::HashSet;
-
-use crate::config::{Config, DigestAlgorithm, JaasRole, Scheme, Schemes};
-use crate::error::ErrorCode;
-use crate::record::data::{Acl, Id, perms};
-
-use self::sasl::{Mechanism, SaslConfig};
 pub use digest::digest_id;
+use hashbrown::HashSet;
 pub use ip::canonical_address;
 pub use parsed_acl::ParsedAcl;
 pub use x509::certificate_ids;
 pub(crate) use x509::is_proven_by_certificate;
+use zkd_config::config::{Config, DigestAlgorithm, JaasRole, Scheme, Schemes};
+use zkd_proto::error::ErrorCode;
 pub use zkd_proto::password::session_password;
+use zkd_proto::record::data::{Acl, Id, perms};
+
+use self::sasl::{Mechanism, SaslConfig};
 
 /// Immutable set of a connection's identities. Each request keeps the set that was current when it
 /// was parsed.

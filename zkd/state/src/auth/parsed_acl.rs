@@ -5,12 +5,12 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
+use zkd_config::config::Scheme;
+use zkd_proto::record::data::{Acl, Id};
 
 use super::AuthConfig;
 use super::ip::RangePermissions;
 use super::sasl::SUPERUSER_NAME;
-use crate::config::Scheme;
-use crate::record::data::{Acl, Id};
 
 /// Approximate bytes of memory that an ACL takes besides its entries.
 const ACL_OVERHEAD_BYTES: usize = 256;

@@ -2,7 +2,7 @@
 //!
 //! Apache counterpart: `X509AuthenticationProvider`.
 
-use crate::record::data::Id;
+use zkd_proto::record::data::Id;
 
 /// Attribute keywords that Java accepts in a subject name, ignoring case. Other attributes must be
 /// given as an OID.

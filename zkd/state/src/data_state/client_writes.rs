@@ -3,8 +3,9 @@
 //! A standalone server issues zxids that an ensemble, or another standalone server, may issue too.
 //! The times and versions in the Stats distinguish such histories.
 
-use crate::ids::Zxid;
-use crate::record::data::{Acl, Stat};
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::data::{Acl, Stat};
+
 use crate::tree::DataTree;
 
 /// Number of oldest and of newest changed znodes that are compared. The oldest are the likeliest to

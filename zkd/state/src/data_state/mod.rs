@@ -17,8 +17,8 @@ mod tests;
 
 pub use client_writes::{ClientWrites, has_no_client_changes};
 pub use report::{DataReport, DataStatus, RESTORE_MISMATCH_ADVICE};
+use zkd_proto::ids::{Epoch, Zxid};
 
-use crate::ids::{Epoch, Zxid};
 use crate::quorum::{QuorumVerifier, Roster};
 use crate::tree::DataTree;
 

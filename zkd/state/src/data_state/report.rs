@@ -5,10 +5,10 @@ use std::fmt;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
+use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::log;
 
 use super::{DataReason, DataState};
-use crate::ids::{ServerId, Zxid};
 use crate::quorum::{MissingWitnesses, Roster};
 
 /// Maximum size of [`DataFacts::servers_with_id`], because a sender chooses its own server id.

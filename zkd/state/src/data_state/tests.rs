@@ -1,11 +1,14 @@
 //! Tests the verdicts at startup, and the comparison of generated histories.
 
+use zkd_proto::ids::{SessionId, Xid, Zxid};
+use zkd_proto::prng::Prng;
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{
+    CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn, TxnHeader, TxnRecord,
+};
+
 use super::*;
-use crate::ids::{SessionId, Xid, Zxid};
-use crate::prng::Prng;
-use crate::record::data::Acl;
-use crate::record::opcode::OpCode;
-use crate::record::txn::{CreateTxn, DeleteTxn, SetAclTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
 
 /// Builds a tree from runs of random writes, each given by its seed and its length.
 fn history(runs: &[(u64, u64)]) -> DataTree {
@@ -77,7 +80,7 @@ fn write(tree: &mut DataTree, op: &str, path: String, time: i64) {
         },
         &mut (),
     );
-    assert_eq!(applied.err, crate::error::ErrorCode::Ok);
+    assert_eq!(applied.err, zkd_proto::error::ErrorCode::Ok);
 }
 
 /// Builds a tree from lists of commands, each of which runs at another time.

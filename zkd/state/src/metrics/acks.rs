@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use crate::ids::{LinkId, Zxid};
+use zkd_proto::ids::{LinkId, Zxid};
 
 use super::{Histogram, Metrics};
 

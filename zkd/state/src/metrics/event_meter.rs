@@ -3,7 +3,7 @@
 //! Each event is counted once, at the point where it is emitted, so the event feed, the server log
 //! and the metrics always agree.
 
-use crate::event::{PeerEvent, ServerState, SyncMode};
+use zkd_proto::event::{PeerEvent, ServerState, SyncMode};
 
 use super::Metrics;
 

@@ -2,7 +2,8 @@
 //!
 //! Invariant: recording takes a few relaxed atomic operations and never blocks.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
 
 use super::Value;
 use super::striped::Striped;
@@ -443,8 +444,9 @@ fn bucket_upper_bound(index: usize) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::prng::Prng;
+
     use super::*;
-    use crate::prng::Prng;
 
     #[test]
     fn summary_aggregates_and_resets() {

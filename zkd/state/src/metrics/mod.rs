@@ -15,6 +15,9 @@ mod operations;
 mod problems;
 pub mod striped;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 pub use acks::AckLatencySampler;
 pub use event_meter::EventMeter;
 pub use instrument::{
@@ -22,15 +25,9 @@ pub use instrument::{
     SummaryValue,
 };
 pub use operations::Operations;
-
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use parking_lot::Mutex;
-
-use crate::watch::EventKind;
-
 pub use problems::Problem;
+use zkd_proto::watch::EventKind;
 
 /// The value of one metric at the moment it was read.
 #[derive(Clone, Copy, Debug, PartialEq)]

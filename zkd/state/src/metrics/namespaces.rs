@@ -6,14 +6,14 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
+use zkd_config::config::AdminConfig;
+use zkd_proto::jute::{DecodeError, Reader, Record};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::MultiHeader;
+use zkd_proto::record::txn::Txn;
 
 use super::SummaryValue;
 use super::activity::operations;
-use crate::config::AdminConfig;
-use crate::jute::{DecodeError, Reader, Record};
-use crate::record::opcode::OpCode;
-use crate::record::proto::MultiHeader;
-use crate::record::txn::Txn;
 
 /// Label of the namespaces beyond the limit.
 const OTHER: &str = "__other__";
@@ -205,7 +205,7 @@ impl Namespaces {
 
     /// Applies `change` to the namespace of `path`. The root is in no namespace.
     fn update(&self, path: &[u8], change: impl FnOnce(&mut NamespaceUsage)) {
-        let name = crate::path::components(path).nth(1).unwrap_or_default();
+        let name = zkd_proto::path::components(path).nth(1).unwrap_or_default();
         if name.is_empty() {
             return;
         }

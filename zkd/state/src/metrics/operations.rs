@@ -4,7 +4,7 @@
 //! container creates count as `create`, `getChildren2` as `getChildren`, and `setWatches2` as
 //! `setWatches`. A `multi` counts once.
 
-use crate::record::opcode::OpCode;
+use zkd_proto::record::opcode::OpCode;
 
 use super::{Counter, Value};
 

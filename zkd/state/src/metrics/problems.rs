@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
-
-use crate::ids::ServerId;
+use zkd_proto::ids::ServerId;
 
 /// A partial failure of one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

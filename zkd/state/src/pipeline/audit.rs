@@ -9,20 +9,20 @@ mod pending;
 
 use std::fmt::Write as _;
 
-pub(super) use self::pending::PendingWrites;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::SessionId;
+use zkd_proto::jute::{DecodeError, Reader, Record};
 use zkd_proto::log;
-
-use super::Request;
-use crate::auth;
-use crate::error::ErrorCode;
-use crate::ids::SessionId;
-use crate::jute::{DecodeError, Reader, Record};
-use crate::record::data::{Acl, Id, perms};
-use crate::record::opcode::OpCode;
-use crate::record::proto::{
+use zkd_proto::record::data::{Acl, Id, perms};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{
     CreateRequest, CreateTtlRequest, MultiHeader, PathVersionRequest, SetAclRequest, SetDataRequest,
 };
-use crate::record::txn::{Txn, TxnRecord};
+use zkd_proto::record::txn::{Txn, TxnRecord};
+
+pub(super) use self::pending::PendingWrites;
+use super::Request;
+use crate::auth;
 use crate::tree::{TxnResult, TxnResultBody};
 
 /// Result of an audited operation.
@@ -297,8 +297,9 @@ impl AuditLine {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::jute::Writer;
+
     use super::*;
-    use crate::jute::Writer;
 
     fn audit_lines(op: OpCode, record: &[u8], err: ErrorCode, body: TxnResultBody) -> Vec<String> {
         let ids = [

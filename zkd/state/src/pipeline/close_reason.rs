@@ -2,9 +2,11 @@
 
 use std::fmt;
 
-use crate::auth::{self, sasl::SaslError};
-use crate::ids::{SessionId, Zxid};
-use crate::jute::DecodeError;
+use zkd_proto::ids::{SessionId, Zxid};
+use zkd_proto::jute::DecodeError;
+
+use crate::auth::sasl::SaslError;
+use crate::auth::{self};
 
 /// The first 4 bytes of common HTTP requests. `PRI ` starts an HTTP/2 connection.
 const HTTP_PREFIXES: [&[u8; 4]; 6] = [b"GET ", b"HEAD", b"POST", b"PUT ", b"OPTI", b"PRI "];

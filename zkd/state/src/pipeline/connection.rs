@@ -9,6 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::{Mutex, MutexGuard};
+use zkd_config::config::FourLetterWord;
+use zkd_proto::ids::{ConnId, SessionId};
+use zkd_proto::record::data::Id;
+use zkd_proto::time::Instant;
 
 use self::state::{ConnectionCounters, ConnectionState};
 use super::Waker;
@@ -19,12 +23,8 @@ use super::output::Output;
 use super::stats::ConnectionStats;
 use crate::auth;
 use crate::auth::sasl::kerberos::GssOutcome;
-use crate::config::FourLetterWord;
-use crate::ids::{ConnId, SessionId};
 use crate::metrics::activity::ConnectionActivity;
-use crate::record::data::Id;
 use crate::session::TouchCell;
-use crate::time::Instant;
 
 /// Instruction to the connection's task on whether to keep reading the socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::Bytes;
+use zkd_proto::ids::{SessionId, Xid, Zxid};
 use zkd_proto::log;
+use zkd_proto::record::data::{Acl, perms};
+use zkd_proto::record::keeper::{self, FeatureFlag};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
 
-use crate::ids::{SessionId, Xid, Zxid};
-use crate::record::data::{Acl, perms};
-use crate::record::keeper::{self, FeatureFlag};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
 use crate::tree::DataTree;
 
 /// Content of `/keeper/api_version`. Version 2 stands for `FilteredList` and `MultiRead`.

@@ -45,14 +45,6 @@ pub mod session_move;
 mod stats;
 
 use bytes::Bytes;
-
-use crate::auth::{AuthConfig, Ids};
-use crate::config::{FeatureConfig, ThrottleConfig};
-use crate::ids::{ConnId, ServerId, SessionId, Xid, Zxid};
-use crate::record::opcode::OpCode;
-use crate::record::txn::TxnRecord;
-use crate::session::Owner;
-
 pub use close_reason::CloseReason;
 pub use connection::{OutputStatus, ReadInterest, ServerCnxn};
 pub use keeper::KeeperSupport;
@@ -60,6 +52,13 @@ pub use output::{OUTPUT_PAUSE_BYTES, Output};
 pub use prep::{Prep, PrepOptions};
 pub use server::{ConnectError, DetachedSessions, ZkServer};
 pub use stats::{ConnectionStats, Latency, ServerStats};
+use zkd_config::config::{FeatureConfig, ThrottleConfig};
+use zkd_proto::ids::{ConnId, ServerId, SessionId, Xid, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::TxnRecord;
+
+use crate::auth::{AuthConfig, Ids};
+use crate::session::Owner;
 
 /// Encoded body of a `sync` request for `/`.
 pub const SYNC_ROOT: &[u8] = &[0, 0, 0, 1, b'/'];
@@ -128,7 +127,7 @@ impl Request {
     #[must_use]
     pub fn reap_znode_request(path: &str) -> Self {
         let mut payload = Vec::with_capacity(4 + path.len());
-        crate::jute::Writer::new(&mut payload).string(path);
+        zkd_proto::jute::Writer::new(&mut payload).string(path);
         Self {
             session: SessionId::NONE,
             cxid: Xid(0),

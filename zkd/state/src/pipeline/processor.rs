@@ -25,6 +25,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
+use zkd_config::config::FourLetterWord;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::jute::{Reader, Record};
+use zkd_proto::record::keeper::KeeperOp;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{ConnectRequest, xid};
+use zkd_proto::time::{Instant, Now};
 
 use super::admission::budget::{ALLOWANCE_BYTES, Account, SMALL_BYTES, WORKING_SET_BYTES};
 use super::admission::shedding::{LoadShedder, Rejection};
@@ -38,15 +46,7 @@ use super::server::ZkServer;
 use super::stats::BatchStats;
 use super::{DriverSubmission, Origin, Prep, Request, prep};
 use crate::auth::{self, Ids};
-use crate::config::FourLetterWord;
-use crate::error::ErrorCode;
-use crate::ids::{Xid, Zxid};
-use crate::jute::{Reader, Record};
-use crate::record::keeper::KeeperOp;
-use crate::record::opcode::OpCode;
-use crate::record::proto::{ConnectRequest, xid};
 use crate::session::TouchCell;
-use crate::time::{Instant, Now};
 
 /// Size in bytes of a request's length prefix, xid and opcode.
 const HEADER_LEN: usize = 4 + 8;

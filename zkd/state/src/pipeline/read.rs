@@ -16,17 +16,14 @@ mod size;
 use std::cell::Cell;
 
 use parking_lot::Mutex;
-
-use crate::auth::{self, AuthConfig, Ids};
-use crate::error::ErrorCode;
-use crate::ids::{ConnId, SessionId, Xid, Zxid};
-use crate::jute::{DecodeError, Reader, Record, Writer};
-use crate::record::data::perms;
-use crate::record::keeper::is_virtual;
-use crate::record::opcode::OpCode;
-use crate::record::proto::MultiHeader;
-use crate::tree::{DataTree, EventKind, NodeRef};
-use crate::watch::{WatchManager, WatchMode, WatcherType};
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{ConnId, SessionId, Xid, Zxid};
+use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
+use zkd_proto::record::data::perms;
+use zkd_proto::record::keeper::is_virtual;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::MultiHeader;
+use zkd_proto::watch::{WatchManager, WatchMode, WatcherType};
 
 use self::cache::{PartKind, ResponseCache};
 pub(super) use self::list_cursor::ListCursor;
@@ -35,6 +32,8 @@ use super::admission::budget::{ALLOWANCE_BYTES, TURN_BYTES};
 use super::keeper::{KeeperExtensions, RESPONSE_BYTES_CEILING};
 use super::output::Output;
 use super::reply::{self, OpenReplyFrame};
+use crate::auth::{self, AuthConfig, Ids};
+use crate::tree::{DataTree, EventKind, NodeRef};
 
 /// State that one connection's reads need: the tree, the watches and the authorization settings.
 pub(crate) struct ReadContext<'a> {

@@ -5,14 +5,15 @@
 
 use std::cmp::Ordering;
 
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{SessionId, Xid, Zxid};
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::data::Stat;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{MultiHeader, xid};
+use zkd_proto::record::txn::{Txn, TxnRecord};
+
 use super::output::Output;
-use crate::error::ErrorCode;
-use crate::ids::{SessionId, Xid, Zxid};
-use crate::jute::{Record, Writer};
-use crate::record::data::Stat;
-use crate::record::opcode::OpCode;
-use crate::record::proto::{MultiHeader, xid};
-use crate::record::txn::{Txn, TxnRecord};
 use crate::tree::{EventKind, TxnResult, TxnResultBody};
 
 /// Size in bytes of the length prefix and the reply header.

@@ -30,10 +30,14 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicUsize, Ordering};
 
 use hashbrown::HashMap;
 use parking_lot::{Mutex, RwLock};
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{ConnId, Epoch, SessionId, Zxid};
+use zkd_proto::prng::Prng;
+use zkd_proto::time::{Instant, Now};
+use zkd_proto::watch::WatchManager;
 
 use self::commit::CommitBatch;
 pub use self::detach::DetachedSessions;
-
 use super::admission::outstanding::OutstandingTracker;
 use super::admission::throttle::ConnectionThrottle;
 use super::audit::PendingWrites;
@@ -47,15 +51,10 @@ use super::stats::{BatchStats, ConnectionStats, ServerStats};
 use super::{Delivery, ServerOptions, Waker};
 use crate::auth::sasl::NonceKey;
 use crate::data_state::DataStatus;
-use crate::event::ServerState;
-use crate::ids::{ConnId, Epoch, SessionId, Zxid};
 use crate::metrics::Metrics;
 use crate::metrics::striped::Striped;
-use crate::prng::Prng;
 use crate::session::{Leases, LocalSessions, TouchTable, session_id_start};
-use crate::time::{Instant, Now};
 use crate::tree::DataTree;
-use crate::watch::WatchManager;
 
 /// Time in ms for which a connection may stay silent beyond its session timeout. The leader rounds
 /// expiry up to a tick, and a client that sends a request before its session expires must keep its
@@ -173,7 +172,7 @@ struct ConfigNode {
 
 impl ConfigNode {
     fn write_to(&self, tree: &mut DataTree) {
-        let node = tree.node(crate::path::CONFIG);
+        let node = tree.node(zkd_proto::path::CONFIG);
         // Version 0 is a static member list, which may differ between servers, so always write it.
         // Compare the data too, because restored data can hold another ensemble's list under the
         // same version.

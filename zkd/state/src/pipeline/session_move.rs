@@ -8,10 +8,10 @@
 //! A move is encoded as an error transaction, which changes nothing on any server, including Apache
 //! ZooKeeper. Its cxid identifies the server and lies in a negative range that clients never use.
 
-use crate::error::ErrorCode;
-use crate::ids::{ServerId, SessionId, Xid, Zxid};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{ServerId, SessionId, Xid, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
 
 /// Placeholder for server ids that are too large to encode. It matches no server.
 const UNENCODABLE_SERVER_ID: i32 = 1 << 24;

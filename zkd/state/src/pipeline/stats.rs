@@ -2,9 +2,10 @@
 
 use std::net::IpAddr;
 
-use crate::ids::{ConnId, SessionId, Xid, Zxid};
+use zkd_proto::ids::{ConnId, SessionId, Xid, Zxid};
+use zkd_proto::time::Instant;
+
 use crate::metrics::Metrics;
-use crate::time::Instant;
 
 /// Summary of request latencies, from arrival to response, in ms.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -11,9 +11,10 @@
 
 use std::fmt;
 
+use zkd_proto::ids::ServerId;
+use zkd_proto::planted::{self, Planted};
+
 use super::{QuorumVerifier, Roster};
-use crate::ids::ServerId;
-use crate::planted::{self, Planted};
 
 /// What a voter announces about its past, in its votes and its FOLLOWERINFO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

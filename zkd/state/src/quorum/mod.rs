@@ -22,9 +22,8 @@ pub use coverage::{Coverage, CoverageRule, MissingWitnesses, Responses, VoterFla
 pub use reconfig::{ReconfigError, ReconfigRules};
 pub use roster::Roster;
 pub use view::{CommittedAndNextViews, View, ViewError};
-
-use crate::config::Membership;
-use crate::ids::ServerId;
+use zkd_config::config::Membership;
+use zkd_proto::ids::ServerId;
 
 /// The voters of an ensemble, and the rule that determines which sets of them are a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -299,8 +298,9 @@ impl AckSet {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::prng::Prng;
+
     use super::*;
-    use crate::prng::Prng;
 
     fn sids(ids: &[i64]) -> BTreeSet<ServerId> {
         ids.iter().copied().map(ServerId).collect()

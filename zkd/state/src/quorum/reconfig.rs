@@ -12,10 +12,10 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use crate::config::{Membership, ServerSpec, bracket_host};
-use crate::error::ErrorCode;
-use crate::ids::{ServerId, Zxid};
-use crate::record::proto::ReconfigRequest;
+use zkd_config::config::{Membership, ServerSpec, bracket_host};
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{ServerId, Zxid};
+use zkd_proto::record::proto::ReconfigRequest;
 
 use super::{QuorumVerifier, View};
 

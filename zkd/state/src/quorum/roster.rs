@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use zkd_proto::ids::ServerId;
 
 use super::{QuorumVerifier, View};
-use crate::ids::ServerId;
 
 /// The voters, groups and weights of a member list, as the `identity` files store them. A roster
 /// has no addresses, so it outlasts a move of the servers.

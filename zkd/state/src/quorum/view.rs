@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use crate::config::{ConfigError, Membership, ServerSpec};
-use crate::ids::ServerId;
+use zkd_config::config::{ConfigError, Membership, ServerSpec};
+use zkd_proto::ids::ServerId;
 
 use super::{QuorumError, QuorumVerifier};
 
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn the_text_of_a_random_list_has_the_same_quorum_rule() {
         for seed in 0..300 {
-            let mut prng = crate::prng::Prng::new(seed);
+            let mut prng = zkd_proto::prng::Prng::new(seed);
             let (mut text, mut groups) = (String::new(), [const { Vec::new() }; 3]);
             for id in 1..=prng.between(1, 7) {
                 let is_observer = id > 1 && prng.one_in(3);

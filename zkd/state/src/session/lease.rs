@@ -16,8 +16,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use zkd_proto::time::Instant;
+
 use super::TouchCell;
-use crate::time::Instant;
 
 /// A lease ends 1/8 of the session timeout early, so that the client sees the disconnection before
 /// another client sees the expiry.
@@ -116,8 +117,9 @@ impl Leases {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::ids::SessionId;
+
     use super::*;
-    use crate::ids::SessionId;
 
     fn leased_at(start: u64) -> (Leases, TouchCell) {
         let (leases, cell) = (Leases::default(), TouchCell::default());

@@ -7,10 +7,10 @@
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use zkd_proto::ids::SessionId;
+use zkd_proto::time::Instant;
 
 use super::TouchCell;
-use crate::ids::SessionId;
-use crate::time::Instant;
 
 /// Set of local sessions, each with the touch cell of its newest connection.
 #[derive(Debug, Default)]

@@ -11,13 +11,12 @@ mod local;
 mod touch;
 mod tracker;
 
-use crate::ids::{ServerId, SessionId};
-use crate::time::Instant;
-
 pub use lease::Leases;
 pub use local::LocalSessions;
 pub use touch::{TouchCell, TouchTable};
 pub use tracker::{Owner, SessionTracker, session_deadline};
+use zkd_proto::ids::{ServerId, SessionId};
+use zkd_proto::time::Instant;
 
 /// Returns the first session id of a server that started at `start` (docs/reference/protocol.md,
 /// "Handshake").

@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-
-use crate::ids::SessionId;
-use crate::time::Instant;
+use zkd_proto::ids::SessionId;
+use zkd_proto::time::Instant;
 
 /// Time of a connection's last activity, and the state of its session lease.
 #[derive(Debug, Default)]

@@ -12,12 +12,11 @@
 use std::collections::BTreeMap;
 
 use hashbrown::HashMap;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{ServerId, SessionId, Zxid};
 use zkd_proto::log;
-
-use crate::error::ErrorCode;
-use crate::ids::{ServerId, SessionId, Zxid};
-use crate::planted::{self, Planted};
-use crate::time::Instant;
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::time::Instant;
 
 /// Maximum number of sessions that expire in one call. Each becomes a transaction, and clients must
 /// be served in between.
@@ -412,8 +411,9 @@ pub fn session_deadline(tick_ms: u64, timeout_ms: i32, at: Instant) -> Instant {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::prng::Prng;
+
     use super::*;
-    use crate::prng::Prng;
 
     const SESSION: SessionId = SessionId(7);
 

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use zkd_proto::record::data::{Acl, perms};
 
 use crate::auth::ParsedAcl;
-use crate::record::data::{Acl, perms};
 
 /// Slot of an ACL in a tree's ACL table. Within one tree, equal ids mean equal ACLs; `0` is the
 /// open ACL.

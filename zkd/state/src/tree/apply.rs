@@ -10,16 +10,17 @@
 
 use std::sync::Arc;
 
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{DecodeError, Reader, Record};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::data::{Acl, Stat, StatPersisted};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{MultiOp, SetAclTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::watch::EventKind;
+
 use super::{DataTree, EphemeralKind, ROOT, byte_count, digest};
 use crate::auth::ParsedAcl;
-use crate::error::ErrorCode;
-use crate::ids::Zxid;
-use crate::jute::{DecodeError, Reader, Record};
-use crate::planted::{self, Planted};
-use crate::record::data::{Acl, Stat, StatPersisted};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{MultiOp, SetAclTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
-use crate::watch::EventKind;
 
 /// Receiver of the watch events that applying a transaction produces.
 pub trait TriggerSink {

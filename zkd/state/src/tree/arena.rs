@@ -12,10 +12,12 @@ mod walk;
 
 use std::hash::{BuildHasher, Hasher};
 
-use hashbrown::{DefaultHashBuilder, HashTable, hash_table};
-
 pub(super) use compaction::TreeMemory;
+use hashbrown::{DefaultHashBuilder, HashTable, hash_table};
 pub(super) use walk::{Walk, WalkPosition};
+use zkd_proto::ids::Zxid;
+use zkd_proto::path;
+use zkd_proto::record::data::StatPersisted;
 
 use self::compaction::Relocation;
 use self::walk::Walks;
@@ -23,9 +25,6 @@ use super::acl::AclId;
 use super::digest;
 use super::payload::{PayloadStore, SlotRef};
 use super::slab::Slab;
-use crate::ids::Zxid;
-use crate::path;
-use crate::record::data::StatPersisted;
 
 /// Slot number of a znode.
 pub(super) type NodeId = u32;

@@ -55,13 +55,14 @@ impl DataTree {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
+    use zkd_proto::ids::SessionId;
+    use zkd_proto::prng::Prng;
+    use zkd_proto::record::opcode::OpCode;
+
     use super::super::arena::Node;
     use super::super::tests::{apply, create, create_txn, delete, set_data};
     use super::super::{SnapshotCursor, SnapshotLoader};
     use super::*;
-    use crate::ids::SessionId;
-    use crate::prng::Prng;
-    use crate::record::opcode::OpCode;
 
     fn load(body: &[u8]) -> DataTree {
         let mut loader = SnapshotLoader::new();

@@ -4,7 +4,7 @@
 //! and the stored Stat, but not children or ACLs. The CRC of path and data is cached with each
 //! znode, so a Stat change only checksums 60 bytes, regardless of the data's size.
 
-use crate::record::data::StatPersisted;
+use zkd_proto::record::data::StatPersisted;
 
 /// Version of the digest algorithm, as stored in every `TxnDigest` and snapshot.
 pub const VERSION: i32 = 2;

@@ -8,7 +8,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::ids::SessionId;
+use zkd_proto::ids::SessionId;
 
 /// The stored owner of every container.
 pub const CONTAINER_OWNER: i64 = i64::MIN;

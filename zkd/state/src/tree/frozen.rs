@@ -8,11 +8,11 @@
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use zkd_proto::ids::Zxid;
 
 use super::DataTree;
 use super::arena::{NodeId, ROOT};
 use super::snapshot::write_node;
-use crate::ids::Zxid;
 
 /// State of an exact snapshot, which its cursor owns and the tree updates.
 #[derive(Debug)]
@@ -108,13 +108,14 @@ impl DataTree {
 mod tests {
     use std::collections::BTreeMap;
 
+    use zkd_proto::prng::Prng;
+    use zkd_proto::record::data::Acl;
+    use zkd_proto::record::opcode::OpCode;
+    use zkd_proto::record::txn::{SetAclTxn, Txn};
+
     use super::super::tests::{apply, create, create_txn, delete, set_data};
     use super::super::{SnapshotCursor, SnapshotLoader};
     use super::*;
-    use crate::prng::Prng;
-    use crate::record::data::Acl;
-    use crate::record::opcode::OpCode;
-    use crate::record::txn::{SetAclTxn, Txn};
 
     fn contents(tree: &DataTree) -> BTreeMap<String, String> {
         let mut all = BTreeMap::new();

@@ -11,13 +11,14 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use zkd_proto::ids::SessionId;
+use zkd_proto::jute::{DecodeError, Reader, Record};
+use zkd_proto::record::data::{Acl, StatPersisted};
+
 use super::acl::AclTable;
 use super::arena::{NodeId, PendingIndex};
 use super::{DataTree, byte_count};
 use crate::auth::ACL_ENTRIES_MAX;
-use crate::ids::SessionId;
-use crate::jute::{DecodeError, Reader, Record};
-use crate::record::data::{Acl, StatPersisted};
 
 /// Maximum size in bytes of one record. No server accepts a request this large, so a longer record
 /// is corrupt.

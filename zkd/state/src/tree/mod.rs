@@ -34,15 +34,14 @@ pub use parallel_load::{DecodedNodes, NodeDecoder};
 pub use quota::{LIMITS, Quota, QuotaValues, STATS};
 pub use sequence::SequenceCounter;
 pub use snapshot::SnapshotCursor;
-
-pub use crate::watch::EventKind;
+use zkd_proto::ids::{SessionId, Zxid};
+use zkd_proto::path;
+use zkd_proto::record::data::{Acl, Stat, StatPersisted, perms};
+pub use zkd_proto::watch::EventKind;
 
 use self::acl::AclTable;
 use self::arena::{Arena, NONE, NodeId, ROOT};
 use crate::auth::ParsedAcl;
-use crate::ids::{SessionId, Zxid};
-use crate::path;
-use crate::record::data::{Acl, Stat, StatPersisted, perms};
 
 /// Total size in bytes of the paths after which the other candidates wait for the next reaping.
 const REAPED_PATH_BYTES_MAX: usize = 4 << 20;
@@ -561,14 +560,15 @@ impl DataTree {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::error::ErrorCode;
-    use crate::ids::Xid;
-    use crate::record::opcode::OpCode;
-    use crate::record::txn::{
+    use zkd_proto::error::ErrorCode;
+    use zkd_proto::ids::Xid;
+    use zkd_proto::record::opcode::OpCode;
+    use zkd_proto::record::txn::{
         CloseSessionTxn, CreateContainerTxn, CreateTtlTxn, CreateTxn, DeleteTxn, MultiOp, MultiTxn,
         SetAclTxn, SetDataTxn, Txn, TxnHeader, TxnRecord,
     };
+
+    use super::*;
 
     pub(super) fn apply(tree: &mut DataTree, kind: OpCode, txn: Txn) -> TxnResult {
         let zxid = Zxid(tree.last_processed_zxid().0 + 1);

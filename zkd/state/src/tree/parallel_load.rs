@@ -8,6 +8,8 @@
 //! Any other file is an error here, and must be read again from the start with
 //! [`SnapshotLoader::feed`]. This module starts no threads.
 
+use zkd_proto::jute::{DecodeError, Reader};
+
 use super::acl::AclTable;
 use super::arena::{NONE, NameHasher, Node, NodeId, ROOT, put_payload};
 use super::loader::{
@@ -15,7 +17,6 @@ use super::loader::{
 };
 use super::payload::PayloadStore;
 use super::{byte_count, digest};
-use crate::jute::{DecodeError, Reader};
 
 /// Maximum number of hash collisions between siblings that are kept for comparing names. Among 100
 /// million znodes, about 1 million share a hash, and very few of those also share a parent.
@@ -237,13 +238,14 @@ impl SnapshotLoader {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::prng::Prng;
+    use zkd_proto::record::data::{Acl, perms};
+    use zkd_proto::record::opcode::OpCode;
+    use zkd_proto::record::txn::{CreateSessionTxn, CreateTtlTxn, CreateTxn, Txn};
+
     use super::super::tests::{apply, create, delete};
     use super::super::{DataTree, SnapshotCursor};
     use super::*;
-    use crate::prng::Prng;
-    use crate::record::data::{Acl, perms};
-    use crate::record::opcode::OpCode;
-    use crate::record::txn::{CreateSessionTxn, CreateTtlTxn, CreateTxn, Txn};
 
     fn body_of(tree: &DataTree) -> Vec<u8> {
         let mut body = Vec::new();

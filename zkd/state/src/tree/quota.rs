@@ -8,10 +8,10 @@
 use std::fmt::Write;
 
 use hashbrown::HashSet;
+use zkd_proto::path::{self, PathLengths};
 
 use super::DataTree;
 use super::arena::{NONE, NodeId};
-use crate::path::{self, PathLengths};
 
 /// Name of the znode that holds a quota's limits.
 pub const LIMITS: &str = "zookeeper_limits";

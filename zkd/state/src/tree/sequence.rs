@@ -3,8 +3,9 @@
 //! It is the znode's stored cversion, so every create of a child advances it, and nothing but
 //! recreating the znode resets it.
 
+use zkd_proto::record::data::Stat;
+
 use super::DataTree;
-use crate::record::data::Stat;
 
 /// Value from which operators are warned: half of the range.
 const WARNING_START: u32 = 1 << 30;

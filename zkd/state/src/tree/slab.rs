@@ -255,8 +255,9 @@ impl HoleSet {
 mod tests {
     use std::collections::BTreeSet;
 
+    use zkd_proto::prng::Prng;
+
     use super::*;
-    use crate::prng::Prng;
 
     #[test]
     fn hole_set_behaves_like_an_ordered_set() {

@@ -13,12 +13,12 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{Record, Writer};
 
 use super::DataTree;
 use super::arena::{NONE, NodeId, ROOT, Walk, WalkPosition};
 use super::frozen::FrozenView;
-use crate::ids::Zxid;
-use crate::jute::{Record, Writer};
 
 /// A bounded chunk ends with the znode that brings it to this many bytes.
 const CHUNK_BYTES: usize = 256 << 10;

@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, LazyLock};
 
 use bytes::BytesMut;
-use zkd::auth::AuthConfig;
-use zkd::config::{Config, ThrottleConfig};
 use zkd::event::PeerEvent;
 use zkd::ids::{ConnId, LinkId, ServerId};
-use zkd::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
-use zkd::peer::{
+use zkd_config::config::{Config, ThrottleConfig};
+use zkd_proto::time::{Instant, Now};
+use zkd_replication::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
+use zkd_replication::peer::{
     DriverCommand, Envelope, Input, LinkDecoder, LinkItem, PeerConfig, QuorumPeer, RecoveredState,
     StartServing,
 };
-use zkd::pipeline::{Delivery, PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
-use zkd::quorum::{CommittedAndNextViews, ReconfigRules, View};
-use zkd::sim::FaultyDisk;
-use zkd::storage::{Storage, StorageError, StorageOptions};
-use zkd::time::{Instant, Now};
-use zkd::zab::{BatchId, Write};
+use zkd_replication::storage::{Storage, StorageError, StorageOptions};
+use zkd_replication::zab::{BatchId, Write};
+use zkd_sim::sim::FaultyDisk;
+use zkd_state::auth::AuthConfig;
+use zkd_state::pipeline::{Delivery, PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
+use zkd_state::quorum::{CommittedAndNextViews, ReconfigRules, View};
 
 static ENSEMBLE: LazyLock<View> = LazyLock::new(|| {
     let text = "server.1=a:1:2;3\nserver.2=b:1:2;3\nserver.3=c:1:2;3\nserver.4=d:1:2:observer;3\n";

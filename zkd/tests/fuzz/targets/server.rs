@@ -2,13 +2,13 @@
 //! request, a packet from another server, or the passing of time.
 
 use zkd::client::{self, SessionState};
-use zkd::election::{self, Notification, Vote};
 use zkd::event::ServerState::{self, Following, Leading, Looking};
 use zkd::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use zkd::jute::Record;
-use zkd::peer::Input;
 use zkd::record::quorum::{QuorumPacket, packet};
-use zkd::zab::wire;
+use zkd_replication::election::{self, Notification, Vote};
+use zkd_replication::peer::Input;
+use zkd_replication::zab::wire;
 
 use super::harness::FuzzServer;
 
@@ -69,7 +69,7 @@ fn step(server: &mut FuzzServer, kind: u8, sender: u8, bytes: &[u8]) {
             let id = tree.sessions().keys().nth(usize::from(first % 4)).copied();
             drop(tree);
             let id = id.unwrap_or(SessionId(7));
-            let passwd = zkd::auth::session_password(id).to_vec().into();
+            let passwd = zkd_state::auth::session_password(id).to_vec().into();
             let last_zxid = Zxid::ZERO;
             server.recv_from_client(
                 sender,

@@ -2,10 +2,10 @@
 //! wrapped in a valid checksum.
 
 use zkd::ids::Zxid;
-use zkd::sim::FaultyDisk;
-use zkd::storage::{
+use zkd_replication::storage::{
     self, Compression, Dir, Disk, DiskFile, LogFileScanner, SnapshotWriter, Storage,
 };
+use zkd_sim::sim::FaultyDisk;
 
 const FILES: [(Dir, &str); 9] = [
     (Dir::Log, "log.1"),

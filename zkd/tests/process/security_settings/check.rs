@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
 
 use crate::harness::{Ensemble, Node};
 use crate::tls::store_config;

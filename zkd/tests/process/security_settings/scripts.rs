@@ -8,8 +8,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use zkd::config_files::{LoadMode, evaluate_scripts, load};
-use zkd::prng::Prng;
+use zkd_proto::prng::Prng;
+use zkd_runtime::config_files::{LoadMode, evaluate_scripts, load};
 
 const ENVIRONMENT: [(&str, &str); 3] = [
     ("SERVER_JVMFLAGS", "-Dzookeeper.superUser.inherited=1"),

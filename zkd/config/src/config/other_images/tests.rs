@@ -1,8 +1,9 @@
 //! Tests of the variables of Bitnami's and Confluent's images.
 
+use zkd_proto::ids::ServerId;
+
 use super::*;
 use crate::config::{ContainerEnvConfig, FourLetterWord, LearnerType};
-use crate::ids::ServerId;
 
 /// Loads assignments that are separated by `|`, as the image does with or without `zoo.cfg`.
 /// A name that starts with a slash is the path of a vendor's file.

@@ -1,8 +1,9 @@
 //! Tests of interrupted and repeated restores.
 
+use zkd_proto::ids::ServerId;
+
 use super::*;
 use crate::database::{Database, discard, restored_ensemble_id};
-use crate::ids::ServerId;
 use crate::storage::faulty_disk::FaultyDisk;
 
 const OLD: Zxid = Zxid(0x1_0000_0009);

@@ -1,8 +1,9 @@
 //! Tests of a single election state machine: which voters it waits for, when it abandons a role,
 //! and its external inputs.
 
+use zkd_state::quorum::View;
+
 use super::*;
-use crate::quorum::View;
 
 const DECIDED: Instant = Instant(T0.0 + FINALIZE_WAIT_MS);
 

@@ -1,10 +1,11 @@
 //! The leader's decision when a resumed session may read. [`crate::peer::early_reads`] states the
 //! invariant.
 
+use zkd_proto::ids::{LinkId, SessionId, Zxid};
+use zkd_proto::record::txn::TxnHeader;
+use zkd_state::session::{Owner, SessionTracker};
+
 use super::Leading;
-use crate::ids::{LinkId, SessionId, Zxid};
-use crate::record::txn::TxnHeader;
-use crate::session::{Owner, SessionTracker};
 
 /// State of a session just before a reconnect.
 pub(super) struct PreviousConnection {

@@ -6,21 +6,20 @@
 //! reading from clients with too many requests in flight, which slows the writers down.
 
 use bytes::Bytes;
-use zkd_proto::log;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{SessionId, Xid, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::ReconfigRequest;
+use zkd_proto::record::txn::{SetDataTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::{log, path};
+use zkd_state::pipeline::{Origin, Request};
+use zkd_state::quorum::{ReconfigError, ReconfigRules};
+use zkd_state::session::Owner;
 
 use super::Leading;
 use super::transfer::Transfer;
-use crate::error::ErrorCode;
-use crate::ids::{SessionId, Xid, Zxid};
-use crate::path;
 use crate::peer::PeerCore;
 use crate::peer::txn_source::TxnSource;
-use crate::pipeline::{Origin, Request};
-use crate::quorum::{ReconfigError, ReconfigRules};
-use crate::record::opcode::OpCode;
-use crate::record::proto::ReconfigRequest;
-use crate::record::txn::{SetDataTxn, Txn, TxnHeader, TxnRecord};
-use crate::session::Owner;
 use crate::zab::leader::SyncRequestOrigin;
 use crate::zab::{LearnerMessage, LearnerRequest, Proposal, Revalidation};
 

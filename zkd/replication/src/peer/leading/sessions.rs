@@ -13,10 +13,17 @@
 
 use std::collections::VecDeque;
 
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{LinkId, SessionId, Xid, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{CreateSessionTxn, ErrorTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::time::Instant;
+use zkd_state::pipeline::session_move::session_move_txn;
+use zkd_state::pipeline::{Delivery, Origin, Request};
+use zkd_state::session::{Leases, Owner, SessionTracker};
+
 use super::Leading;
 use super::early_reads::PreviousConnection;
-use crate::error::ErrorCode;
-use crate::ids::{LinkId, SessionId, Xid, Zxid};
 use crate::peer::PeerCore;
 use crate::peer::early_reads::EARLY_READS_PROBE_ARGUMENT;
 use crate::peer::end_session::end_tracked_session;
@@ -24,11 +31,6 @@ use crate::peer::failover::SESSION_MOVES_PROBE_ID;
 use crate::peer::lease::{
     END_SESSION, LEASE_PROBE_SESSION_ID, keeper_probe_argument, lease_probe_timeout_field,
 };
-use crate::pipeline::{Delivery, Origin, Request, session_move::session_move_txn};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{CreateSessionTxn, ErrorTxn, Txn, TxnHeader, TxnRecord};
-use crate::session::{Leases, Owner, SessionTracker};
-use crate::time::Instant;
 use crate::zab::leader::Leader;
 use crate::zab::{QuorumCheck, Revalidation};
 

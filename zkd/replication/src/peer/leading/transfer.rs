@@ -11,16 +11,16 @@
 //! Safety does not depend on this module: its result is the state after a leader has crashed during
 //! a broadcast.
 
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{ServerId, SessionId, Xid, Zxid};
 use zkd_proto::log;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::time::Instant;
 
 use super::Leading;
 use crate::election::timing::FINALIZE_WAIT_MS;
-use crate::error::ErrorCode;
-use crate::ids::{ServerId, SessionId, Xid, Zxid};
 use crate::peer::{PeerCore, TransferError};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
-use crate::time::Instant;
 use crate::zab::{Proposal, TRANSFER_TIMEOUT_MS};
 
 /// A leader transfer in progress.

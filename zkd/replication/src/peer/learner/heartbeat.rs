@@ -4,19 +4,19 @@
 //! Silence alone ends no role. The learner only *suspects* the leader, and leaves once a quorum of
 //! voters does ([`crate::election::Election::is_leader_opposed`]).
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{LinkId, ServerId};
 use zkd_proto::log;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::time::Instant;
+use zkd_state::metrics::Problem;
 
 use super::LearnerRole;
 use crate::election::LeaderSilence;
 use crate::election::timing::{
     HEARTBEAT_CLOSE_GRACE_MS, HEARTBEAT_INTERVAL_MS, HEARTBEAT_SLOW_INTERVAL_MS,
 };
-use crate::event::ServerState;
-use crate::ids::{LinkId, ServerId};
-use crate::metrics::Problem;
 use crate::peer::{DriverCommand, Envelope, Input, PeerCore};
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::time::Instant;
 use crate::zab::learner::LearnerInput;
 use crate::zab::{Heartbeat, LeaseGrace, wire};
 
@@ -101,7 +101,7 @@ impl LearnerRole {
         core: &mut PeerCore,
         link: LinkId,
         packet: &QuorumPacket,
-    ) -> Result<(), crate::jute::DecodeError> {
+    ) -> Result<(), zkd_proto::jute::DecodeError> {
         let Some(heartbeat) = self.heartbeat.as_mut().filter(|_| !self.zab.is_over()) else {
             return Ok(());
         };

@@ -4,12 +4,12 @@
 //! Apache ZooKeeper and earlier releases of zkd respond "invalid".
 
 use zkd_proto::log;
+use zkd_state::pipeline::KeeperSupport;
 
 use super::LearnerRole;
 use super::pending_requests::Requester;
 use crate::peer::PeerCore;
 use crate::peer::lease::{LEASE_PROBE_SESSION_ID, keeper_probe_argument};
-use crate::pipeline::KeeperSupport;
 
 impl LearnerRole {
     /// Probes a new leader, if this server has the extensions enabled. Client requests, including

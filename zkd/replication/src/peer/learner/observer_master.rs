@@ -5,19 +5,19 @@
 //! sees a follower and all its observers as one server, so it cannot detect a move between them.
 //! Apache's follower does not make this check.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{LinkId, ServerId, SessionId};
 use zkd_proto::log;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::quorum::packet::ACKEPOCH;
 
 use super::LearnerRole;
 use super::pending_requests::Requester;
-use crate::event::ServerState;
-use crate::ids::{LinkId, ServerId, SessionId};
 use crate::peer::leading::into_proposals;
 use crate::peer::lease::{
     LEASE_PROBE_SESSION_ID, keeper_probe_argument, lease_probe_timeout_field,
 };
 use crate::peer::{Envelope, Input, PeerCore};
-use crate::record::opcode::OpCode;
-use crate::record::quorum::packet::ACKEPOCH;
 use crate::zab::{LearnerMessage, LearnerRequest, Revalidation};
 
 impl PeerCore {

@@ -1,16 +1,17 @@
 //! Requests that a learner sends to its leader, and the routing of the responses. Responses have no
 //! id, so each kind is matched to its requests by order.
 
+use zkd_proto::ids::{ConnId, LinkId, SessionId, Xid, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_state::pipeline::{Delivery, Origin, Request, SYNC_ROOT};
+
 use super::LearnerRole;
-use crate::ids::{ConnId, LinkId, SessionId, Xid, Zxid};
 use crate::peer::early_reads::EARLY_READS_PROBE_ARGUMENT;
 use crate::peer::failover::SESSION_MOVES_PROBE_ID;
 use crate::peer::lease::{LEASE_PROBE_SESSION_ID, SESSIONS_PER_PACKET, lease_probe_timeout_field};
 use crate::peer::{Envelope, PeerCore, UnsupportedByLeader};
-use crate::pipeline::{Delivery, Origin, Request, SYNC_ROOT};
-use crate::planted::{self, Planted};
-use crate::record::opcode::OpCode;
-use crate::record::quorum::{QuorumPacket, packet};
 use crate::zab::wire;
 
 /// The party that waits for a response from the leader.

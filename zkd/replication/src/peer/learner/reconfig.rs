@@ -5,14 +5,15 @@
 
 use std::sync::Arc;
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{Reader, Record};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{Txn, TxnHeader, TxnRecord};
+
 use super::LearnerRole;
-use crate::event::ServerState;
-use crate::ids::Zxid;
-use crate::jute::{Reader, Record};
 use crate::peer::PeerCore;
 use crate::peer::configuration::version_of;
-use crate::record::opcode::OpCode;
-use crate::record::txn::{Txn, TxnHeader, TxnRecord};
 use crate::zab::{LearnerReady, Proposal, Write};
 
 impl LearnerRole {

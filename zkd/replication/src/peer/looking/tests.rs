@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
-use crate::config::ThrottleConfig;
+use zkd_config::config::ThrottleConfig;
+use zkd_proto::event::ServerState::{self, Following, Leading, Looking};
+use zkd_proto::ids::{Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::record::txn::{SetDataTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::time::{Instant, Now};
+use zkd_state::pipeline::{PrepOptions, ServerOptions, ZkServer};
+use zkd_state::quorum::{ReconfigRules, View};
+
 use crate::election::{self, Notification, Vote};
-use crate::event::ServerState::{self, Following, Leading, Looking};
-use crate::ids::{Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use crate::peer::{
     DriverCommand, Envelope, HistoryDefect, Input, PeerConfig, QuorumPeer, RecoveredState,
 };
-use crate::pipeline::{PrepOptions, ServerOptions, ZkServer};
-use crate::quorum::{ReconfigRules, View};
-use crate::record::opcode::OpCode;
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::record::txn::{SetDataTxn, Txn, TxnHeader, TxnRecord};
-use crate::time::{Instant, Now};
 use crate::zab::{Outgoing, wire};
 
 const THREE: [i64; 3] = [1, 2, 3];

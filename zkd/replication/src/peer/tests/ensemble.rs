@@ -11,19 +11,21 @@ mod transfer;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
+use zkd_config::config::FeatureConfig;
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::record::proto::{ConnectRequest, SetDataRequest};
+use zkd_proto::time::Now;
+use zkd_state::pipeline::{ServerCnxn, Waker};
+use zkd_state::quorum::CommittedAndNextViews;
+use zkd_state::tree::SnapshotCursor;
 
 use super::*;
-use crate::config::FeatureConfig;
 use crate::election::{self, Notification, Vote};
-use crate::event::{PeerEvent, ServerState};
 use crate::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
-use crate::peer::{DriverCommand, Envelope, HistoryDefect, QuorumPeer, RecoveredState};
-use crate::peer::{LinkDecoder, LinkItem, RestoreState, SNAPSHOT_SIGNATURE, StartServing};
-use crate::pipeline::{ServerCnxn, Waker};
-use crate::quorum::CommittedAndNextViews;
-use crate::record::proto::{ConnectRequest, SetDataRequest};
-use crate::time::Now;
-use crate::tree::SnapshotCursor;
+use crate::peer::{
+    DriverCommand, Envelope, HistoryDefect, LinkDecoder, LinkItem, QuorumPeer, RecoveredState,
+    RestoreState, SNAPSHOT_SIGNATURE, StartServing,
+};
 use crate::zab::{BatchId, Write};
 
 /// A server's faults, and the record of its actions.
@@ -244,7 +246,7 @@ impl Ensemble {
             last_zxid_seen: Zxid::ZERO,
             timeout_ms,
             session_id: session,
-            passwd: Some(crate::auth::session_password(session).to_vec().into()),
+            passwd: Some(zkd_state::auth::session_password(session).to_vec().into()),
             read_only: None,
         };
         self.send_frame(&client, &request.to_vec());

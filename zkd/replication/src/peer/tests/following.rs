@@ -9,25 +9,25 @@ mod snapshots;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
+use zkd_proto::jute::Record;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::record::txn::{CreateSessionTxn, SetDataTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
+use zkd_proto::time::{Instant, Now};
+use zkd_state::pipeline::{Delivery, Origin, Request, ServerOptions, ZkServer};
+use zkd_state::quorum::{CommittedAndNextViews, ReconfigRules, View};
+use zkd_state::tree::{DataTree, digest};
 
 use super::config;
 use crate::election::{self, Notification, Vote};
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
-use crate::jute::Record;
 use crate::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
 use crate::peer::lease::LEASE_PROBE_SESSION_ID;
 use crate::peer::{
     DriverCommand, Envelope, HistoryDefect, Input, PeerConfig, QuorumPeer, RecoveredState,
     StartServing,
 };
-use crate::pipeline::{Delivery, Origin, Request, ServerOptions, ZkServer};
-use crate::quorum::{CommittedAndNextViews, ReconfigRules, View};
-use crate::record::opcode::OpCode;
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::record::txn::{CreateSessionTxn, SetDataTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
-use crate::time::{Instant, Now};
-use crate::tree::{DataTree, digest};
 use crate::zab::{BatchId, Outgoing, Write, wire};
 
 const LEADER: ServerId = ServerId(3);

@@ -1,13 +1,14 @@
 //! Tests of the epoch that a server proposes after a voter with a later `acceptedEpoch` has ended
 //! its leadership.
 
+use zkd_proto::event::{PeerEvent, ServerState};
+use zkd_proto::ids::{Epoch, LinkId, ServerId, Zxid};
+use zkd_proto::record::quorum::packet;
+
 use super::{FOLLOWER, TestLeader, config};
 use crate::election::{self, Election, Notification, Vote};
-use crate::event::{PeerEvent, ServerState};
-use crate::ids::{Epoch, LinkId, ServerId, Zxid};
 use crate::peer::leading::Leading;
 use crate::peer::{Input, Role, election_config};
-use crate::record::quorum::packet;
 use crate::zab::committed_log::CommittedLog;
 use crate::zab::{History, wire};
 

@@ -1,8 +1,9 @@
 //! Tests of the leader's responses to probes, reconnects and misdirected requests.
 
+use zkd_proto::record::proto::MultiHeader;
+
 use super::*;
 use crate::peer::lease::LEASE_PROBE_SESSION_ID;
-use crate::record::proto::MultiHeader;
 
 /// The arguments are literals, because other releases send them.
 #[test]

@@ -1,11 +1,12 @@
 //! Tests of how a follower synchronizes if no client has changed its tree.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::time::Instant;
+
 use super::{TestLeader, config};
 use crate::election::{self, Election, Notification, Vote};
-use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId, Zxid};
 use crate::peer::election_config;
-use crate::time::Instant;
 
 #[test]
 fn snap_is_required_until_the_leader_itself_has_shown_that_it_has_no_id() {

@@ -1,8 +1,9 @@
 //! Damage to one file of a stopped server: what a failing disk, a file system check or an
 //! operator's mistake leaves.
 
+use zkd_proto::prng::Prng;
+
 use super::{FaultyDisk, Inode, SECTOR};
-use crate::prng::Prng;
 use crate::storage::Dir;
 
 /// What happens to a file.

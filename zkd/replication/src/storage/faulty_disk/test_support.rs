@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use zkd_proto::prng::Prng;
 
 use super::{FaultyDisk, Inode, NameChange, SECTOR};
-use crate::prng::Prng;
 use crate::storage::{Dir, Disk};
 
 static NEXT_DEVICE: AtomicU64 = AtomicU64::new(1);

@@ -7,6 +7,10 @@ use std::path::PathBuf;
 
 use flate2::read::MultiGzDecoder;
 use simd_adler32::Adler32;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{DecodeError, Reader, Record};
+use zkd_proto::record::persistence::FileHeader;
+use zkd_state::tree::{DataTree, SnapshotLoader};
 
 use super::super::StorageError;
 use super::super::disk::{Dir, Disk, DiskFile, read_full};
@@ -14,10 +18,6 @@ use super::{
     Compression, DIGEST_VERSION, IO_CHUNK_BYTES, SNAPPY_BLOCK_MAX, SNAPPY_HEADER, SNAPPY_MAGIC,
     SnapshotFile, parse_name, seal,
 };
-use crate::ids::Zxid;
-use crate::jute::{DecodeError, Reader, Record};
-use crate::record::persistence::FileHeader;
-use crate::tree::{DataTree, SnapshotLoader};
 
 /// Number of znodes after which the total number is estimated from the file size.
 const NODES_BEFORE_COUNT_ESTIMATE: usize = 1000;

@@ -1,8 +1,9 @@
 //! Tests that one damaged file never makes a server start with less than it has acknowledged, and
 //! that the floor raises no false alarm.
 
+use zkd_proto::record::txn::TxnDigest;
+
 use super::*;
-use crate::record::txn::TxnDigest;
 use crate::storage::faulty_disk::FileDamage;
 
 const EPOCH: Epoch = Epoch(3);

@@ -1,8 +1,9 @@
 //! Tests of snapshots that span several chunks, so that a second thread helps to load them.
 
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::opcode::OpCode;
+
 use super::*;
-use crate::record::data::Acl;
-use crate::record::opcode::OpCode;
 
 const ZNODES: i64 = 15_000;
 

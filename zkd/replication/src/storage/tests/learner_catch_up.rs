@@ -150,7 +150,7 @@ fn an_unreadable_snapshot_between_epochs_means_a_gap_unless_a_digest_matches() {
         (1, None, false),
         (NEXT_EPOCH, None, false),
     ] {
-        record.digest = digest.map(|tree_digest| crate::record::txn::TxnDigest {
+        record.digest = digest.map(|tree_digest| zkd_proto::record::txn::TxnDigest {
             version: 2,
             tree_digest,
         });

@@ -179,7 +179,7 @@ fn a_database_is_not_read_if_its_files_show_later_transactions() {
         |disk| {
             let (tree, _) = read_database(disk, None).unwrap();
             let mut body = Vec::new();
-            assert!(crate::tree::SnapshotCursor::new().next_chunk(&tree, &mut body, 1000));
+            assert!(zkd_state::tree::SnapshotCursor::new().next_chunk(&tree, &mut body, 1000));
             let mut writer =
                 SnapshotWriter::begin(disk.clone(), Zxid(4), Compression::None).unwrap();
             writer.write_chunk(&body).unwrap();

@@ -1,7 +1,8 @@
 //! Tests what is read from a damaged database, and how it is stored again.
 
+use zkd_state::data_state::DataReason;
+
 use super::*;
-use crate::data_state::DataReason;
 use crate::storage::salvage::{self, ReadMode, ReadableData};
 
 const CAPTURE: &str = "A-393/s1";

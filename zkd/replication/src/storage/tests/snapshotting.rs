@@ -1,9 +1,10 @@
 //! Tests of when a snapshot is due, and of writing and reading one in steps.
 
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::CreateSessionTxn;
+
 use super::*;
-use crate::record::data::Acl;
-use crate::record::opcode::OpCode;
-use crate::record::txn::CreateSessionTxn;
 use crate::storage::worker::{FuzzySnapshot, SnapshotStep};
 
 /// Returns a tree with 100 sessions and 100 znodes, each with `data_bytes` and its own ACL.

@@ -1,8 +1,9 @@
 //! Tests that fsynced transactions either survive or are reported as lost, for every state that the
 //! sync markers can be in.
 
+use zkd_proto::record::txn::TxnDigest;
+
 use super::*;
-use crate::record::txn::TxnDigest;
 use crate::storage::sync_marker::{self, SyncMarker};
 
 /// Returns the options of a standalone server.
@@ -148,7 +149,7 @@ fn lost_tail_is_detected() {
         };
         assert_eq!(
             error.into_finding().unwrap().0,
-            crate::data_state::DataReason::MissingTxns
+            zkd_state::data_state::DataReason::MissingTxns
         );
         // An ensemble member distrusts the history on every start until it has copied its leader's
         // data.
@@ -375,7 +376,7 @@ fn snapshot_with_a_stray_znode_is_untrusted() {
     let _applied = tree.apply(&stray, &mut ());
     let mut writer = SnapshotWriter::begin(disk.clone(), Zxid(2), Compression::None).unwrap();
     let mut body = Vec::new();
-    assert!(crate::tree::SnapshotCursor::new().next_chunk(&tree, &mut body, 1000));
+    assert!(zkd_state::tree::SnapshotCursor::new().next_chunk(&tree, &mut body, 1000));
     writer.write_chunk(&body).unwrap();
     let digest = Some((Zxid(3), tree.digest()));
     writer.finish(digest, Some(Zxid(3)), true).unwrap();

@@ -1,7 +1,8 @@
 //! Tests of log truncation and of installing a leader's snapshot.
 
+use zkd_proto::record::txn::ErrorTxn;
+
 use super::*;
-use crate::record::txn::ErrorTxn;
 
 /// Compares the result with what Apache ZooKeeper's TRUNC left of the same directory.
 #[test]
@@ -95,7 +96,7 @@ fn truncation_skips_a_snapshot_with_later_txns() {
     let (disk, mut storage, tree) = log_nine_txns(9);
     let mut writer = SnapshotWriter::begin(disk.clone(), Zxid(4), Compression::None).unwrap();
     let mut body = Vec::new();
-    assert!(crate::tree::SnapshotCursor::new().next_chunk(&tree, &mut body, 1000));
+    assert!(zkd_state::tree::SnapshotCursor::new().next_chunk(&tree, &mut body, 1000));
     writer.write_chunk(&body).unwrap();
     let digest = Some((Zxid(9), tree.digest()));
     writer.finish(digest, Some(Zxid(9)), true).unwrap();
@@ -166,7 +167,7 @@ fn first_of_two_txns_with_one_zxid_wins() {
     let (mut storage, _) = open(&disk).unwrap();
     storage.append(Zxid(1), &txn(1)).unwrap();
     let mut second = TxnRecord::from_slice(&txn(1)).unwrap();
-    second.header.kind = crate::record::opcode::OpCode::Error.code();
+    second.header.kind = zkd_proto::record::opcode::OpCode::Error.code();
     second.txn = Txn::Error(ErrorTxn { code: -5 });
     storage.append(Zxid(1), &second.to_vec()).unwrap();
     storage.append(Zxid(2), &txn(2)).unwrap();

@@ -12,9 +12,9 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use zkd_proto::ids::Zxid;
+use zkd_proto::planted::{self, Planted};
 
-use crate::ids::Zxid;
-use crate::planted::{self, Planted};
 use crate::storage::DiskFile;
 
 /// Number of logs that have an index. The oldest log loses its index first.

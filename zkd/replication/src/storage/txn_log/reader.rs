@@ -5,11 +5,11 @@ use std::io;
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::Record;
+use zkd_proto::record::persistence::FileHeader;
 
 use super::index::{IndexCursor, LogIndex};
-use crate::ids::Zxid;
-use crate::jute::Record;
-use crate::record::persistence::FileHeader;
 use crate::storage::StorageError;
 use crate::storage::corruption::{self, TailKind};
 use crate::storage::disk::{Dir, Disk, DiskFile, read_full};

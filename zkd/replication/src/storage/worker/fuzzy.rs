@@ -6,11 +6,11 @@
 //! that it replaces. In Apache ZooKeeper that setting does not apply to snapshots either.
 
 use parking_lot::RwLock;
+use zkd_proto::ids::Zxid;
+use zkd_state::tree::{DataTree, SnapshotCursor};
 
-use crate::ids::Zxid;
 use crate::storage::snapshot::BACKGROUND_TMP_SUFFIX;
 use crate::storage::{Compression, Disk, SnapshotWriter, StorageError, StorageOptions};
-use crate::tree::{DataTree, SnapshotCursor};
 
 /// Snapshot file that is being written from a changing tree.
 pub struct FuzzySnapshot<D: Disk> {

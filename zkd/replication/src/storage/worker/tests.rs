@@ -1,10 +1,11 @@
 //! The order of fsyncs, epochs and completions, on a disk that can fail at every call.
 
+use zkd_proto::ids::{Epoch, SessionId, Xid, Zxid};
+use zkd_proto::jute::Record;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
+
 use super::*;
-use crate::ids::{Epoch, SessionId, Xid, Zxid};
-use crate::jute::Record;
-use crate::record::opcode::OpCode;
-use crate::record::txn::{CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 use crate::storage::StorageOptions;
 use crate::storage::faulty_disk::FaultyDisk;
 use crate::storage::snapshot::{self, SnapshotFile};
@@ -226,7 +227,7 @@ fn a_log_truncation_survives_a_power_cut_and_reloads_only_if_the_log_lacks_the_t
             worker.submit(writes, BatchId(id), &mut host).unwrap();
         }
         assert_eq!(host.calls.last().unwrap(), completion);
-        disk.simulate_power_loss(&mut crate::prng::Prng::new(to.into()));
+        disk.simulate_power_loss(&mut zkd_proto::prng::Prng::new(to.into()));
         let recovered = open(&disk).1;
         assert_eq!(recovered.last_zxid, zxid(to));
         assert!(recovered.untrusted.is_none());

@@ -1,9 +1,10 @@
 //! Tests of the leader's view of joining learners, including those that are ahead of it.
 
+use zkd_proto::ids::LinkId;
+use zkd_proto::record::quorum::packet::{FOLLOWERINFO, LEADERINFO, OBSERVERINFO};
+
 use super::scripted_peer::*;
 use super::*;
-use crate::ids::LinkId;
-use crate::record::quorum::packet::{FOLLOWERINFO, LEADERINFO, OBSERVERINFO};
 use crate::zab::leader::{Leader, LeaderInput};
 use crate::zab::{Conflict, wire};
 

@@ -1,10 +1,11 @@
 //! Tests of learner synchronization at the points where a transaction could be missed.
 
+use zkd_proto::ids::LinkId;
+use zkd_proto::record::quorum::QuorumPacket;
+use zkd_proto::record::quorum::packet::{self, COMMIT, DIFF, NEWLEADER, PROPOSAL, SNAP};
+
 use super::scripted_peer::*;
 use super::*;
-use crate::ids::LinkId;
-use crate::record::quorum::QuorumPacket;
-use crate::record::quorum::packet::{self, COMMIT, DIFF, NEWLEADER, PROPOSAL, SNAP};
 use crate::zab::leader::{Leader, LeaderInput};
 use crate::zab::learner::{Learner, LearnerInput};
 use crate::zab::{BatchId, Outgoing, Write, wire};

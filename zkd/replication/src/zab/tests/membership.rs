@@ -1,9 +1,10 @@
 //! The leader's handling of extreme settings, configuration versions and stale servers.
 
+use zkd_proto::record::quorum::packet;
+use zkd_proto::time::Instant;
+
 use super::scripted_peer::*;
 use super::*;
-use crate::record::quorum::packet;
-use crate::time::Instant;
 use crate::zab::leader::Leader;
 use crate::zab::{BatchId, wire};
 

@@ -14,14 +14,14 @@ mod transcripts;
 mod witnesses;
 
 use bytes::Bytes;
+use zkd_config::config::Membership;
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_state::quorum::View;
 
 use super::committed_log::CommittedLog;
 use super::leader::LeaderConfig;
 use super::learner::{LearnerConfig, LearnerKind};
 use super::{History, Proposal};
-use crate::config::Membership;
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::quorum::View;
 
 pub(super) const TICK_MS: u64 = 1000;
 
@@ -60,7 +60,7 @@ pub(super) fn history(accepted: i64, current: i64, zxids: &[Zxid]) -> History {
 
 pub(super) fn leader_config(my_id: i64, voters: i64) -> LeaderConfig {
     LeaderConfig {
-        coverage_rule: crate::quorum::CoverageRule::default(),
+        coverage_rule: zkd_state::quorum::CoverageRule::default(),
         my_id: ServerId(my_id),
         tick_time_ms: TICK_MS,
         init_limit: 10,

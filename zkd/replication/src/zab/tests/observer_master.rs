@@ -1,9 +1,10 @@
 //! Tests of an observer master with one scripted observer.
 
+use zkd_proto::ids::{LinkId, SessionId};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+
 use super::scripted_peer::*;
 use super::*;
-use crate::ids::{LinkId, SessionId};
-use crate::record::quorum::{QuorumPacket, packet};
 use crate::zab::observer_master::ObserverMaster;
 use crate::zab::{LearnerMessage, Outgoing, wire};
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::ids::LinkId;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::time::Instant;
+
 use super::*;
-use crate::ids::LinkId;
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderInput, SyncRequestOrigin};
 use crate::zab::learner::{Learner, LearnerInput};
 use crate::zab::{BatchId, LeaderReady, Outgoing, Write, wire};

@@ -1,11 +1,12 @@
 //! Tests of what leader and learner must reject (wrong phase, wrong sender, stale epoch,
 //! duplicate), and of the packets that must wait for an fsync.
 
+use zkd_proto::ids::{LinkId, SessionId, Xid};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::time::Instant;
+
 use super::scripted_peer::*;
 use super::*;
-use crate::ids::{LinkId, SessionId, Xid};
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderConfig, LeaderInput};
 use crate::zab::learner::{Learner, LearnerInput};
 use crate::zab::{BatchId, Outgoing, Write, wire};

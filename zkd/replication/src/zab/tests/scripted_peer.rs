@@ -1,9 +1,10 @@
 //! Helpers to test one state machine against a scripted peer, packet by packet.
 
+use zkd_proto::ids::LinkId;
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::time::Instant;
+
 use super::*;
-use crate::ids::LinkId;
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderInput};
 use crate::zab::learner::{Learner, LearnerInput};
 use crate::zab::{BatchId, LeaderReady, LearnerReady, Outgoing, Write, wire};

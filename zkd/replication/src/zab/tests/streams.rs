@@ -8,13 +8,14 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 
+use zkd_proto::ids::LinkId;
+use zkd_proto::jute::{Reader, Record, Writer};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::time::Instant;
+use zkd_state::quorum::QuorumVerifier;
+use zkd_state::tree::SnapshotLoader;
+
 use super::*;
-use crate::ids::LinkId;
-use crate::jute::{Reader, Record, Writer};
-use crate::quorum::QuorumVerifier;
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::time::Instant;
-use crate::tree::SnapshotLoader;
 use crate::zab::leader::{Leader, LeaderInput, SyncRequestOrigin};
 use crate::zab::learner::{Learner, LearnerInput};
 use crate::zab::{BatchId, LearnerMessage, Outgoing, Write, wire};
@@ -153,7 +154,10 @@ fn every_stream_round_trips() {
 }
 
 /// Decodes the payload, and checks that encoding it again gives the same packet.
-fn read_payload(packet: &QuorumPacket, to_leader: bool) -> Result<(), crate::jute::DecodeError> {
+fn read_payload(
+    packet: &QuorumPacket,
+    to_leader: bool,
+) -> Result<(), zkd_proto::jute::DecodeError> {
     let encoded = match packet.kind {
         packet::FOLLOWERINFO | packet::OBSERVERINFO => {
             let info = wire::read_learner_info(packet)?;

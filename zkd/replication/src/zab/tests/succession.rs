@@ -1,9 +1,10 @@
 //! Tests of a leader with scripted learners: reconfiguration, leader transfer and the oracle.
 
+use zkd_proto::ids::LinkId;
+use zkd_proto::record::quorum::packet;
+
 use super::scripted_peer::*;
 use super::*;
-use crate::ids::LinkId;
-use crate::record::quorum::packet;
 use crate::zab::leader::{Leader, LeaderInput};
 use crate::zab::{BatchId, Outgoing, StepDownReason, wire};
 

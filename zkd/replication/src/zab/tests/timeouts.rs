@@ -1,9 +1,10 @@
 //! Tests of the timeouts of leader and learner, and of what counts as a heartbeat.
 
+use zkd_proto::ids::{ConnId, LinkId, SessionId};
+use zkd_proto::record::quorum::packet;
+
 use super::scripted_peer::*;
 use super::*;
-use crate::ids::{ConnId, LinkId, SessionId};
-use crate::record::quorum::packet;
 use crate::zab::leader::{Leader, LeaderInput, SyncRequestOrigin};
 use crate::zab::learner::{Learner, LearnerInput};
 use crate::zab::{BatchId, Revalidation, wire};

@@ -19,10 +19,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write as _;
 
+use zkd_proto::ids::{LinkId, SessionId, Xid};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::time::Instant;
+
 use super::*;
-use crate::ids::{LinkId, SessionId, Xid};
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::time::Instant;
 use crate::zab::leader::{Leader, LeaderInput, SyncRequestOrigin};
 use crate::zab::learner::{Learner, LearnerInput};
 use crate::zab::{BatchId, LearnerMessage, Outgoing, Write};

@@ -1,11 +1,12 @@
 //! Tests of the leader's rules for voters that may have forgotten.
 
+use zkd_proto::ids::LinkId;
+use zkd_proto::record::quorum::QuorumPacket;
+use zkd_proto::record::quorum::packet::{CONFLICT, FOLLOWERINFO, LEADERINFO};
+use zkd_state::quorum::{Roster, VoterFlags};
+
 use super::scripted_peer::*;
 use super::*;
-use crate::ids::LinkId;
-use crate::quorum::{Roster, VoterFlags};
-use crate::record::quorum::QuorumPacket;
-use crate::record::quorum::packet::{CONFLICT, FOLLOWERINFO, LEADERINFO};
 use crate::zab::leader::{Leader, LeaderInput};
 use crate::zab::{BatchId, Write, wire};
 

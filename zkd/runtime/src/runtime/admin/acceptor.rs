@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
 use tokio::net::TcpStream;
+use zkd_state::metrics::Metrics;
 
-use crate::metrics::Metrics;
 use crate::runtime::net::Stream;
 use crate::runtime::tls::{self, ReloadableTls, TlsMode};
 

@@ -12,21 +12,20 @@ use http_body_util::BodyExt;
 use hyper::header::HeaderValue;
 use hyper::{Response, StatusCode};
 use tokio::io::AsyncWriteExt;
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, Zxid};
 use zkd_proto::log;
+use zkd_replication::peer::RestoreState;
+use zkd_replication::storage::{self, Dir, Disk, ReadOnlyDisk, RealDisk, StorageError};
+use zkd_state::tree::DataTree;
 
 use super::body::Body;
 use super::commands::{AdminServer, json_response};
 use super::http::{self, HttpRequest};
-use crate::event::ServerState;
-use crate::ids::{Epoch, Zxid};
-use crate::peer::RestoreState;
-use crate::runtime::os::malloc_trim;
 use crate::runtime::os::memory_budget::MemoryBudget;
-use crate::runtime::os::memory_limit;
+use crate::runtime::os::{malloc_trim, memory_limit};
 use crate::status::ZabPhase;
 use crate::status::admin::{self, Command};
-use crate::storage::{self, Dir, Disk, ReadOnlyDisk, RealDisk, StorageError};
-use crate::tree::DataTree;
 
 /// How often a restore checks whether a quorum has the data.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(10);

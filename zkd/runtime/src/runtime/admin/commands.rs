@@ -12,15 +12,15 @@ use hyper::{Method, Response, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use zkd_proto::log;
+use zkd_proto::prng::Prng;
+use zkd_proto::record::data::{Id, perms};
+use zkd_state::auth::{self, ParsedAcl};
 
 use super::backup;
 use super::body::Body;
 use super::diagnostics::{DiagnosticCommand, Diagnostics};
 use super::end_session::Operator;
 use super::http::{self, Handler, HttpRequest};
-use crate::auth::{self, ParsedAcl};
-use crate::prng::Prng;
-use crate::record::data::{Id, perms};
 use crate::runtime::os::clock;
 use crate::runtime::status_source::StatusSource;
 use crate::runtime::storage::SnapshotHandle;
@@ -166,7 +166,7 @@ impl AdminServer {
             snapshot_turn: Arc::default(),
             snapshot_rate: RateLimiter::new(interval_ms),
             restore_rate: RateLimiter::new(interval_ms),
-            initial_config: initial.map(|text| crate::config::without_secrets(&text)),
+            initial_config: initial.map(|text| zkd_config::config::without_secrets(&text)),
             x509_trust_store: trust,
         }
     }

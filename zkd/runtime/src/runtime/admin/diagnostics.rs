@@ -7,14 +7,14 @@ use std::sync::Arc;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
+use zkd_config::config::{Config, ServerSpec, bracket_host};
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::SessionId;
+use zkd_state::metrics::activity::{Member, ServerReport, SortKey};
 
 use super::end_session::{self, EndSessionError, Operator};
 use super::http::query_parameter;
 use super::step_down::StepDownCommands;
-use crate::config::{Config, ServerSpec, bracket_host};
-use crate::event::ServerState;
-use crate::ids::SessionId;
-use crate::metrics::activity::{Member, ServerReport, SortKey};
 use crate::runtime::os::clock;
 use crate::runtime::status_source::StatusSource;
 use crate::status::admin::bare_response;

@@ -4,14 +4,14 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::SessionId;
 use zkd_proto::log;
+use zkd_proto::record::data::Id;
+use zkd_state::auth;
+use zkd_state::metrics::activity::printable;
+use zkd_state::pipeline::audit::{self, Outcome};
 
-use crate::auth;
-use crate::event::ServerState;
-use crate::ids::SessionId;
-use crate::metrics::activity::printable;
-use crate::pipeline::audit::{self, Outcome};
-use crate::record::data::Id;
 use crate::runtime::os::clock;
 use crate::runtime::status_source::StatusSource;
 

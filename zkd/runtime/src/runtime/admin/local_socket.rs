@@ -16,12 +16,12 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::{JoinSet, spawn_blocking};
+use zkd_config::config::Config;
 use zkd_proto::log;
 
 use super::diagnostics::{DiagnosticCommand, Diagnostics};
 use super::end_session::Operator;
 use super::socket_directory::SocketDirectory;
-use crate::config::Config;
 use crate::runtime::os::ip_family;
 use crate::status::admin::bare_response;
 

@@ -20,10 +20,8 @@ use std::sync::Arc;
 
 use hyper::{Method, Response, StatusCode};
 use parking_lot::Mutex;
+use zkd_config::config::MetricsProvider;
 use zkd_proto::log;
-
-use crate::config::MetricsProvider;
-use crate::status::{PrometheusExporter, StatusQuery};
 
 use self::acceptor::HttpAcceptor;
 use self::body::Body;
@@ -39,6 +37,7 @@ use super::os::memory_budget::{MemoryBudget, format_client_metrics};
 use super::status_source::StatusSource;
 use super::storage::SnapshotHandle;
 use super::tls::{ReloadableTls, ReloadableTrust, expiry_metric};
+use crate::status::{PrometheusExporter, StatusQuery};
 
 /// Listen backlog of both ports.
 const BACKLOG: i32 = 64;

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
+use zkd_proto::ids::ServerId;
 use zkd_proto::log;
+use zkd_replication::peer::TransferError;
 
 use super::http::query_parameter;
-use crate::ids::ServerId;
-use crate::peer::TransferError;
 use crate::runtime::status_source::StatusSource;
 use crate::status::ZabPhase;
 

@@ -1,15 +1,16 @@
-//! Runs [`crate::database`] on the directories that a configuration names.
+//! Runs [`zkd_replication::database`] on the directories that a configuration names.
 
-use crate::config::{Config, ImageVariables, SnapshotCompression};
-use crate::data_state::DataReport;
-use crate::database::{self, DataDirs, Database, StartError, StartSettings};
-use crate::error::ExitStatus;
+use zkd_config::config::{Config, ImageVariables, SnapshotCompression};
+use zkd_proto::error::ExitStatus;
+use zkd_replication::database::{self, DataDirs, Database, StartError, StartSettings};
+use zkd_replication::storage::disk::is_same_directory;
+use zkd_replication::storage::{Compression, ReadOnlyDisk, RealDisk, StorageError, StorageOptions};
+use zkd_state::data_state::DataReport;
+
 use crate::runtime::data_layout::{VERSION_DIR, reject_database_elsewhere};
 use crate::runtime::error::ServeError;
 use crate::runtime::os::clock;
 use crate::runtime::storage::set_aside::DiscardedDirs;
-use crate::storage::disk::is_same_directory;
-use crate::storage::{Compression, ReadOnlyDisk, RealDisk, StorageError, StorageOptions};
 
 pub(super) fn open(
     config: &Config,

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use tokio::sync::{Semaphore, mpsc};
+use zkd_config::config::{Config, JaasRole};
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::ServerId;
 use zkd_proto::log;
 
-use crate::config::{Config, JaasRole};
-use crate::event::ServerState;
-use crate::ids::ServerId;
 use crate::runtime::client_port::wakeup_limiter::WakeupLimiter;
 use crate::runtime::client_port::{ClientAcceptor, ClientPort, ClientThreads};
 use crate::runtime::election_port::{ElectionEvent, ElectionPort};
@@ -90,12 +90,14 @@ fn forward_election_events(
                     if notification.state == ServerState::Leading {
                         links.on_leading();
                     }
-                    crate::election::Input::Notification { from, notification }
+                    zkd_replication::election::Input::Notification { from, notification }
                 }
-                ElectionEvent::Reachable(sid) => crate::election::Input::Reachable(sid),
-                ElectionEvent::Unreachable(sid) => crate::election::Input::Unreachable(sid),
+                ElectionEvent::Reachable(sid) => zkd_replication::election::Input::Reachable(sid),
+                ElectionEvent::Unreachable(sid) => {
+                    zkd_replication::election::Input::Unreachable(sid)
+                }
             };
-            driver.send_with_permit(crate::peer::Input::Election(event), permit);
+            driver.send_with_permit(zkd_replication::peer::Input::Election(event), permit);
         }
     });
 }

@@ -12,42 +12,38 @@ use std::time::{Duration, Instant as StdInstant};
 
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedReceiver;
+use zkd_config::config::{Config, FeatureConfig, ServerAddress};
+use zkd_proto::error::ExitStatus;
+use zkd_proto::event::{FeedTarget, PeerEvent};
+use zkd_proto::ids::ServerId;
 use zkd_proto::log;
-
-use crate::auth::AuthConfig;
-use crate::auth::sasl::NonceKey;
-use crate::config::{Config, FeatureConfig, ServerAddress};
-use crate::database::{DataDirs, Database, IdentityFiles, purge_if_full};
-use crate::error::ExitStatus;
-use crate::event::{FeedTarget, PeerEvent};
-use crate::identity::{IdentityExchange, SharedIdentity};
-use crate::ids::ServerId;
-use crate::metrics::Metrics;
-use crate::peer::{Input, PeerConfig, QuorumPeer, RecoveredState};
-use crate::pipeline::audit::{self, Outcome};
-use crate::pipeline::{PrepOptions, ServerOptions, ZkServer};
-use crate::quorum::{ReconfigRules, View};
-use crate::storage::{RealDisk, RecoveredData, RecoveryNote};
-use crate::time::Instant;
+use zkd_proto::time::Instant;
+use zkd_replication::database::{DataDirs, Database, IdentityFiles, purge_if_full};
+use zkd_replication::identity::{IdentityExchange, SharedIdentity};
+use zkd_replication::peer::{Input, PeerConfig, QuorumPeer, RecoveredState};
+use zkd_replication::storage::{RealDisk, RecoveredData, RecoveryNote};
+use zkd_state::auth::AuthConfig;
+use zkd_state::auth::sasl::NonceKey;
+use zkd_state::metrics::Metrics;
+use zkd_state::pipeline::audit::{self, Outcome};
+use zkd_state::pipeline::{PrepOptions, ServerOptions, ZkServer};
+use zkd_state::quorum::{ReconfigRules, View};
 
 use self::listeners::{open_client_port, open_ensemble_ports};
 use self::validate::ValidatedConfig;
 use super::admin;
-use super::driver::RuntimeDriver;
 use super::driver::metrics::DriverMetrics;
 use super::driver::slow_log::SlowLog;
-use super::driver::{oracle, root_acl};
+use super::driver::{RuntimeDriver, oracle, root_acl};
 use super::error::ServeError;
 use super::event_log::EventLog;
 use super::inbox::{DriverInput, DriverSender};
 use super::kubernetes::{KubernetesOptions, Pod};
 use super::net::PeerHandshake;
 use super::net::endpoints::reserve_master_port;
-use super::os::clock;
 use super::os::fd_budget::FdBudget;
 use super::os::memory_budget::MemoryBudget;
-use super::os::memory_monitor;
-use super::os::pause_monitor;
+use super::os::{clock, memory_monitor, pause_monitor};
 use super::quorum_port::{LinkLimits, QuorumLinks};
 use super::status_source::StatusSource;
 use super::storage::identity_writer::{IdentityWriter, SharedIdentityFiles};
@@ -128,7 +124,7 @@ fn serve_on(
     });
 
     if config.emulate_353_ttl_nodes && config.extended_types_enabled {
-        crate::tree::emulate_353_ttl_nodes();
+        zkd_state::tree::emulate_353_ttl_nodes();
     }
     let load_started = StdInstant::now();
     let disk = RealDisk::open(

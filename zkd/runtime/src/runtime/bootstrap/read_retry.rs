@@ -8,10 +8,10 @@ use std::thread;
 use std::time::Duration;
 
 use zkd_proto::log;
+use zkd_replication::storage::disk::FailedReads;
+use zkd_state::data_state::{DataReason, DataStatus};
 
-use crate::data_state::{DataReason, DataStatus};
 use crate::runtime::inbox::{DriverInput, DriverSender};
-use crate::storage::disk::FailedReads;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 

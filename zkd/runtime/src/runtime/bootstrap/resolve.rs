@@ -4,16 +4,17 @@
 
 use std::path::PathBuf;
 
+use zkd_config::config::Config;
+use zkd_proto::ids::Epoch;
+use zkd_replication::database::{self, IdentityFiles, SetAside, assess, replace_database};
+use zkd_replication::storage::salvage::{self, ReadMode, ReadableData};
+use zkd_replication::storage::{ReadOnlyDisk, RealDisk, StorageError, WithSpareLog, restored};
+use zkd_state::data_state::{DataReason, has_no_client_changes};
+
 use super::database::{data_dirs, inspect, read_only_dirs, start_settings};
-use crate::config::Config;
-use crate::data_state::{DataReason, has_no_client_changes};
-use crate::database::{self, IdentityFiles, SetAside, assess, replace_database};
-use crate::ids::Epoch;
 use crate::runtime::data_layout::{VERSION_DIR, find_database_elsewhere, find_logs_elsewhere};
 use crate::runtime::driver::dynamic_config::{files_of_other_ensemble, latest_list_version};
 use crate::runtime::storage::set_aside::DiscardedDirs;
-use crate::storage::salvage::{self, ReadMode, ReadableData};
-use crate::storage::{ReadOnlyDisk, RealDisk, StorageError, WithSpareLog, restored};
 
 /// The data of a stopped server, read completely.
 pub struct StoppedData {
@@ -167,11 +168,15 @@ impl StoppedData {
         }
 
         // The zxids of a restored database must pass the version of the member list.
-        let version = crate::ids::Zxid(latest_list_version(&self.config));
+        let version = zkd_proto::ids::Zxid(latest_list_version(&self.config));
         if self.config.reconfig_enabled
             && version.epoch() > salvage::stored_epochs(disk).0.max(Epoch(1))
         {
-            crate::storage::backup::raise_epoch_above_config(disk, &self.data.tree, version.0)?;
+            zkd_replication::storage::backup::raise_epoch_above_config(
+                disk,
+                &self.data.tree,
+                version.0,
+            )?;
         }
 
         let record = &mut self.files.record;

@@ -9,11 +9,12 @@ use std::io::ErrorKind;
 use std::net::Ipv6Addr;
 
 use nix::unistd::{AccessFlags, access};
+use zkd_config::config::{Config, MetricsProvider, canonical_host};
+use zkd_proto::error::ExitStatus;
+use zkd_replication::storage::{RealDisk, StorageError};
+use zkd_state::data_state::DataReason;
+use zkd_state::quorum::View;
 
-use crate::config::{Config, MetricsProvider, canonical_host};
-use crate::data_state::DataReason;
-use crate::error::ExitStatus;
-use crate::quorum::View;
 use crate::runtime::data_layout::has_database;
 use crate::runtime::driver::dynamic_config::StartupMemberList;
 use crate::runtime::driver::root_acl;
@@ -22,7 +23,6 @@ use crate::runtime::kerberos;
 use crate::runtime::net::endpoints::own_address_warning;
 use crate::runtime::os::ip_family;
 use crate::runtime::tls::{TlsReport, check_tls, own_certificate_errors};
-use crate::storage::{RealDisk, StorageError};
 
 /// Result of validating a configuration that a server can start with.
 #[derive(Clone, Debug)]

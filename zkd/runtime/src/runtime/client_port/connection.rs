@@ -21,6 +21,9 @@ use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
+use zkd_config::config::FourLetterWord;
+use zkd_state::pipeline::admission::budget::{Account, TURN_BYTES};
+use zkd_state::pipeline::{DriverSubmission, OUTPUT_PAUSE_BYTES, Output, ReadInterest, ServerCnxn};
 
 use super::super::inbox::DriverSender;
 use super::super::kerberos::{GssExchange, HelperResponse};
@@ -29,9 +32,6 @@ use super::input::InputBuffer;
 use super::threads::{Place, PlaceChooser, TaskWaker};
 use super::wakeup_limiter::IDLE_MS;
 use super::{ClientPort, SWEEP_INTERVAL, clock};
-use crate::config::FourLetterWord;
-use crate::pipeline::admission::budget::{Account, TURN_BYTES};
-use crate::pipeline::{DriverSubmission, OUTPUT_PAUSE_BYTES, Output, ReadInterest, ServerCnxn};
 
 /// Time without progress after which a client counts as stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -111,7 +111,7 @@ struct ConnectionTask<'a> {
     /// Kerberos authentication in progress, if any.
     kerberos_exchange: Option<GssExchange>,
     /// When the task last had work to do.
-    last_active: crate::time::Instant,
+    last_active: zkd_proto::time::Instant,
     /// `None` if the connection stays where it is.
     chooser: Option<PlaceChooser>,
     chosen_place: Place,
@@ -475,7 +475,7 @@ impl ConnectionTask<'_> {
     }
 
     /// Passes the input to the pipeline, unless a read waits for its turn.
-    fn process_input(&mut self, now: crate::time::Now) -> ReadInterest {
+    fn process_input(&mut self, now: zkd_proto::time::Now) -> ReadInterest {
         if self.is_read_deferred {
             return ReadInterest::Large;
         }
@@ -496,7 +496,7 @@ impl ConnectionTask<'_> {
     }
 
     /// Prepares to wait with unprocessed requests, which keep the session alive meanwhile.
-    fn pause(&mut self, now: crate::time::Instant) -> ReadInterest {
+    fn pause(&mut self, now: zkd_proto::time::Instant) -> ReadInterest {
         let InputBuffer { bytes, scanned, .. } = &mut self.input;
         self.cnxn
             .touch_if_request_waiting(&self.port.server, bytes, scanned, now);
@@ -604,7 +604,7 @@ impl ConnectionTask<'_> {
     /// Returns true if the input is a `stmk` that the whitelist rejects, whatever mask follows it.
     fn is_waiting_for_disabled_stmk(&self) -> bool {
         self.input.bytes.starts_with(b"stmk")
-            && self.cnxn.session() == crate::ids::SessionId::NONE
+            && self.cnxn.session() == zkd_proto::ids::SessionId::NONE
             && !crate::status::is_enabled(FourLetterWord::Stmk, &self.port.status.startup_config)
     }
 
@@ -657,7 +657,7 @@ fn has_stopped_reading(stalled: Duration, link: Option<LinkActivity>) -> bool {
         })
 }
 
-fn was_idle(since: crate::time::Instant, now: crate::time::Instant) -> bool {
+fn was_idle(since: zkd_proto::time::Instant, now: zkd_proto::time::Instant) -> bool {
     now.ms_since(since) >= IDLE_MS
 }
 
@@ -667,7 +667,7 @@ mod tests {
 
     #[test]
     fn connection_is_idle_after_100_ms() {
-        let since = crate::time::Instant(7);
+        let since = zkd_proto::time::Instant(7);
         assert!(!was_idle(since, since + 99) && was_idle(since, since + 100));
     }
 

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio::net::TcpStream;
+use zkd_config::config::Config;
+use zkd_state::auth;
+use zkd_state::pipeline::ServerCnxn;
 
 use super::super::net::Stream;
 use super::super::resolver::Resolver;
 use super::super::tls::{self, HostnameRules, ReloadableTls, TlsLoadError, TlsMode};
-use crate::auth;
-use crate::config::Config;
-use crate::pipeline::ServerCnxn;
 
 /// Performs the optional TLS handshake of each client connection.
 pub(in crate::runtime) struct ClientAcceptor {

@@ -10,10 +10,10 @@ use std::task::{Context, Poll, ready};
 
 use bytes::{BufMut, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+use zkd_state::pipeline::admission::budget::{ALLOWANCE_BYTES, SMALL_BYTES, WaitTicket};
+use zkd_state::pipeline::{ServerCnxn, ZkServer};
 
 use super::super::net::Stream;
-use crate::pipeline::admission::budget::{ALLOWANCE_BYTES, SMALL_BYTES, WaitTicket};
-use crate::pipeline::{ServerCnxn, ZkServer};
 
 /// Received bytes that have not been processed.
 #[derive(Default)]

@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, mpsc};
+use zkd_state::pipeline::Waker;
 
 use super::turns::TurnQueue;
-use crate::pipeline::Waker;
 
 /// Number of inputs after which a connection's place is chosen again. A move costs about as much as
 /// two writes.
@@ -102,7 +102,7 @@ impl ClientThread {
         std::thread::Builder::new()
             .name("clients".to_owned())
             .spawn(move || {
-                crate::metrics::striped::select_stripe(number);
+                zkd_state::metrics::striped::select_stripe(number);
                 runtime.block_on(std::future::pending::<()>());
             })?;
         Ok(Self {

@@ -8,18 +8,18 @@ use std::collections::VecDeque;
 use std::mem::take;
 use std::sync::Arc;
 
-use crate::event::{PeerEvent, ServerState, SyncMode};
-use crate::ids::Zxid;
-use crate::jute::{Reader, Record};
-use crate::metrics::{AckLatencySampler, Metrics};
-use crate::peer::{Input, Ready};
-use crate::pipeline::{Delivery, DriverSubmission};
-use crate::record::opcode::OpCode;
-use crate::record::quorum::{LearnerInfo, packet};
-use crate::record::txn::TxnHeader;
-use crate::time::Now;
-use crate::zab::leader::Leader;
-use crate::zab::{BatchId, Write};
+use zkd_proto::event::{PeerEvent, ServerState, SyncMode};
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{Reader, Record};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::quorum::{LearnerInfo, packet};
+use zkd_proto::record::txn::TxnHeader;
+use zkd_proto::time::Now;
+use zkd_replication::peer::{Input, Ready};
+use zkd_replication::zab::leader::Leader;
+use zkd_replication::zab::{BatchId, Write};
+use zkd_state::metrics::{AckLatencySampler, Metrics};
+use zkd_state::pipeline::{Delivery, DriverSubmission};
 
 use crate::runtime::os::clock;
 
@@ -407,13 +407,14 @@ fn us_since_txn_time(time_ms: i64, now: Now) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::ids::{LinkId, SessionId, Xid};
+    use zkd_proto::record::quorum::QuorumPacket;
+    use zkd_proto::record::txn::{ErrorTxn, Txn, TxnRecord};
+    use zkd_proto::time::Instant;
+    use zkd_replication::peer::WriteBatch;
+    use zkd_replication::zab::Proposal;
+
     use super::*;
-    use crate::ids::{LinkId, SessionId, Xid};
-    use crate::peer::WriteBatch;
-    use crate::record::quorum::QuorumPacket;
-    use crate::record::txn::{ErrorTxn, Txn, TxnRecord};
-    use crate::time::Instant;
-    use crate::zab::Proposal;
 
     const NOW: Now = Now {
         instant: Instant(0),

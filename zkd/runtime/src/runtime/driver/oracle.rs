@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
+use zkd_config::config::Config;
 use zkd_proto::log;
+use zkd_replication::peer::Input;
 
-use crate::config::Config;
-use crate::peer::Input;
 use crate::runtime::inbox::DriverSender;
 
 /// Interval between reads of the file.

@@ -4,17 +4,17 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use zkd_config::config::{Config, Membership, ServerAddress, ServerSpec};
 use zkd_proto::log;
+use zkd_replication::zab::ZabPhase;
+use zkd_state::quorum::{CommittedAndNextViews, QuorumVerifier, View};
 
 use super::RuntimeDriver;
-use crate::config::{Config, Membership, ServerAddress, ServerSpec};
-use crate::quorum::{CommittedAndNextViews, QuorumVerifier, View};
 use crate::runtime::driver::dynamic_config;
 use crate::runtime::inbox::{MemberRequest, MemberStatus};
 use crate::runtime::net::endpoints;
 use crate::runtime::os::clock;
 use crate::runtime::storage::Job;
-use crate::zab::ZabPhase;
 
 impl RuntimeDriver {
     pub(super) fn on_member_request(&mut self, request: MemberRequest) {

@@ -5,17 +5,16 @@
 //! a client, nothing is written: servers that start on empty volumes must remain unused, so that
 //! they still accept the data of another member.
 
+use zkd_config::config::{Config, JaasRole};
+use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::jute::Record;
 use zkd_proto::log;
-
-use crate::auth::Ids;
-use crate::config::{Config, JaasRole};
-use crate::ids::{Xid, Zxid};
-use crate::jute::Record;
-use crate::pipeline::{Origin, Request, ZkServer};
-use crate::record::data::{Acl, Id, perms};
-use crate::record::opcode::OpCode;
-use crate::record::proto::SetAclRequest;
-use crate::tree::DataTree;
+use zkd_proto::record::data::{Acl, Id, perms};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::SetAclRequest;
+use zkd_state::auth::Ids;
+use zkd_state::pipeline::{Origin, Request, ZkServer};
+use zkd_state::tree::DataTree;
 
 /// The znodes that Bitnami's image restricts. The root is last, so that the next leader completes
 /// an interrupted attempt.

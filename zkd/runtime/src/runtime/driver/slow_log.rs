@@ -6,17 +6,16 @@
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::Zxid;
 use zkd_proto::log;
-
-use crate::event::ServerState;
-use crate::ids::Zxid;
-use crate::metrics::Metrics;
-use crate::metrics::activity::{SlowRequest, operation_name};
-use crate::peer::{Input, Ready};
-use crate::pipeline::Delivery;
-use crate::record::opcode::OpCode;
-use crate::time::Instant;
-use crate::zab::{BatchId, Write};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::time::Instant;
+use zkd_replication::peer::{Input, Ready};
+use zkd_replication::zab::{BatchId, Write};
+use zkd_state::metrics::Metrics;
+use zkd_state::metrics::activity::{SlowRequest, operation_name};
+use zkd_state::pipeline::Delivery;
 
 /// Maximum number of batches whose times are kept. Beyond it, the oldest is dropped, and its
 /// requests are logged with their total time only.
@@ -161,11 +160,12 @@ impl SlowLog {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use zkd_proto::ids::SessionId;
+    use zkd_replication::peer::WriteBatch;
+    use zkd_replication::zab::Proposal;
+    use zkd_state::metrics::activity::Requester;
+
     use super::*;
-    use crate::ids::SessionId;
-    use crate::metrics::activity::Requester;
-    use crate::peer::WriteBatch;
-    use crate::zab::Proposal;
 
     /// Returns the queue, forward, fsync and quorum times of a request that arrives at 100 ms and
     /// completes at 1,000 ms. Zxid 1 is durable at 700 ms, and zxid 2 is not durable yet.

@@ -7,12 +7,12 @@
 use std::collections::VecDeque;
 
 use tokio::sync::mpsc;
+use zkd_proto::ids::LinkId;
+use zkd_proto::record::quorum::QuorumPacket;
+use zkd_replication::peer::{Input, PacketBatch};
+use zkd_state::pipeline::DriverSubmission;
 
 use super::{InputOutcome, RuntimeDriver, ShutdownCause};
-use crate::ids::LinkId;
-use crate::peer::{Input, PacketBatch};
-use crate::pipeline::DriverSubmission;
-use crate::record::quorum::QuorumPacket;
 use crate::runtime::inbox::DriverInput;
 use crate::runtime::os::clock;
 

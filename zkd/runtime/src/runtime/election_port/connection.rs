@@ -9,12 +9,12 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use zkd_proto::ids::ServerId;
 use zkd_proto::log::{debug, info, warn};
+use zkd_replication::election::Notification;
 
 use super::super::net::{ReadHalf, WriteHalf};
 use super::{ElectionEvent, PortState, REPLACED_DRAIN_TIMEOUT, Stream};
-use crate::election::Notification;
-use crate::ids::ServerId;
 
 /// Maximum length of a notification, in bytes.
 const FRAME_LENGTH_MAX: i32 = 524_288;

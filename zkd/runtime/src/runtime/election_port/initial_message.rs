@@ -5,10 +5,9 @@
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
-
-use crate::config::bracket_host;
-use crate::ids::ServerId;
-use crate::jute::Writer;
+use zkd_config::config::bracket_host;
+use zkd_proto::ids::ServerId;
+use zkd_proto::jute::Writer;
 
 /// Protocol version with one address.
 const PROTOCOL_V1: i64 = -65536;

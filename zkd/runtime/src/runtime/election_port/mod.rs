@@ -44,7 +44,11 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{Instant, timeout};
+use zkd_config::config::Config;
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::log::{debug, error, info, warn};
+use zkd_replication::election::Notification;
 
 use self::connection::{ConnectionSignals, serve_connection};
 use self::initial_message::InitialMessage;
@@ -52,10 +56,6 @@ pub(super) use self::withdrawn::ElectionContact;
 pub use super::net::BindError;
 use super::net::{self, HostPort, PeerHandshake, PortListener, Stream};
 use super::resolver::Resolver;
-use crate::config::Config;
-use crate::election::Notification;
-use crate::event::ServerState;
-use crate::ids::{ServerId, Zxid};
 
 /// Capacity of the event queue. Connections are not read while it is full.
 const EVENTS_MAX: usize = 256;
@@ -302,7 +302,7 @@ impl ElectionPort {
             return;
         }
         let mut frame = Vec::new();
-        crate::jute::Writer::new(&mut frame).buffer(Some(&notification.encode()));
+        zkd_proto::jute::Writer::new(&mut frame).buffer(Some(&notification.encode()));
 
         let mut peers = self.shared.peers.lock();
         let peer = peers.by_id.entry(to).or_default();

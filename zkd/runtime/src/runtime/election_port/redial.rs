@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use zkd_proto::ids::ServerId;
 
 use super::PortState;
-use crate::ids::ServerId;
 
 /// Returns the time from the start of one dial to the start of the next, after `failures`
 /// consecutive failures: 200, 400 and then 800 ms, so that a healed link is used within 1 s.

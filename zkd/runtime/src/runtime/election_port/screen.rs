@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
+use zkd_proto::ids::ServerId;
+use zkd_replication::election::Notification;
 
 use super::connection::read_frame;
 use super::{ElectionEvent, PortState, Stream};
-use crate::election::Notification;
-use crate::ids::ServerId;
 
 /// Time for which a new connection is screened if the peer sends nothing.
 const FIRST_FRAME_WAIT: Duration = Duration::from_millis(500);

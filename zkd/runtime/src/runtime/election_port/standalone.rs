@@ -8,12 +8,12 @@ use std::io;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use zkd_config::config::Config;
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_replication::election::{Notification, Vote};
 
 use super::{ElectionEvent, PortState};
-use crate::config::Config;
-use crate::election::{Notification, Vote};
-use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId, Zxid};
 use crate::runtime::net::{self, HostPort};
 use crate::runtime::resolver::Resolver;
 

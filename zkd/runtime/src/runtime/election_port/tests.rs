@@ -1,18 +1,18 @@
 //! Tests over loopback sockets, against other election ports and against scripted peers.
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpListener;
-
 use std::collections::BTreeSet;
 
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, Zxid};
+use zkd_proto::time::Instant;
+use zkd_replication::election::{Election, ElectionConfig, Input, Vote};
+use zkd_replication::identity::SharedIdentity;
+use zkd_state::quorum::QuorumVerifier;
+
 use super::*;
-use crate::election::{Election, ElectionConfig, Input, Vote};
-use crate::event::ServerState;
-use crate::identity::SharedIdentity;
-use crate::ids::{Epoch, Zxid};
-use crate::quorum::QuorumVerifier;
 use crate::runtime::resolver::tests::{HOST, NameServerMode, TestNameServer};
-use crate::time::Instant;
 
 type Events = mpsc::Receiver<ElectionEvent>;
 
@@ -404,7 +404,7 @@ async fn captured_streams_are_read_and_written_to_the_same_bytes() {
             rest = after;
             let notification = Notification::decode(payload).unwrap();
             let text = notification.config.as_deref().expect("the current format");
-            let members = crate::config::Membership::parse_text(text).unwrap();
+            let members = zkd_config::config::Membership::parse_text(text).unwrap();
             assert_eq!(members.canonical_text(), text, "{}", path.display());
             encoded.extend(frame(&notification));
             notifications += 1;

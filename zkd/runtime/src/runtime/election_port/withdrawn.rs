@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::jute::Writer;
+use zkd_replication::election::{Notification, Vote};
 
 use super::connection::read_frame;
 use super::initial_message::{ANONYMOUS, InitialMessage};
-use crate::election::{Notification, Vote};
-use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::jute::Writer;
 use crate::runtime::net::{self, DialedConnection, HostPort, PeerHandshake};
 use crate::runtime::os::clock;
 use crate::runtime::resolver::Resolver;

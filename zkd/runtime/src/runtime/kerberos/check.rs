@@ -1,10 +1,11 @@
 //! Checks of a server's Kerberos credentials before it starts.
 
+use zkd_config::config::{Config, JaasRole, KerberosLogin, ServerAddress};
+use zkd_state::auth::sasl::kerberos::Identity;
+
 use super::frame::HelperResponse;
 use super::process::BlockingHelper;
 use super::{FIRST_EXCHANGE_ID, SELF_TEST_ID, gss, names};
-use crate::auth::sasl::kerberos::Identity;
-use crate::config::{Config, JaasRole, KerberosLogin, ServerAddress};
 
 /// Returns the sections that a server with `config` uses and that need Kerberos.
 fn kerberos_sections(config: &Config) -> Vec<(&str, JaasRole, KerberosLogin)> {

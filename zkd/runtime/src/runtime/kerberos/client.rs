@@ -1,10 +1,11 @@
 //! Kerberos authentication of a command-line client. Counterpart: `ZooKeeperSaslClient`.
 
+use zkd_config::config::{ClientSettings, JaasRole, KerberosLogin, KerberosSource};
+use zkd_proto::client::{SaslExchange, SaslResponse};
+
 use super::frame::HelperResponse;
 use super::process::BlockingHelper;
 use super::{FIRST_EXCHANGE_ID, gss, names};
-use crate::client::{SaslExchange, SaslResponse};
-use crate::config::{ClientSettings, JaasRole, KerberosLogin, KerberosSource};
 
 /// A client's Kerberos credentials. Only the `zkd` program can use it, because it starts the
 /// running executable as its helper process.

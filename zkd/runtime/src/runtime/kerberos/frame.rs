@@ -5,7 +5,7 @@
 
 use std::io;
 
-use crate::auth::sasl::kerberos::{GssOutcome, Identity};
+use zkd_state::auth::sasl::kerberos::{GssOutcome, Identity};
 
 /// Maximum token length in bytes. Windows tokens, which list all groups of a user, reach 48,000.
 pub(in crate::runtime) const TOKEN_MAX: usize = 64 << 10;

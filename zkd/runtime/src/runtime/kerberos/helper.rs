@@ -16,14 +16,14 @@ use std::sync::Arc;
 
 use nix::sys::signal::{SigSet, Signal};
 use parking_lot::Mutex;
+use zkd_config::config::{AuthToLocalRules, JaasRole};
+use zkd_state::auth::sasl::kerberos::{Identity, split_principal};
 
 use super::SELF_TEST_ID;
 use super::frame::{self, HEADER_LEN, HelperResponse, NOTICE_ID};
 use super::gss::{self, Credentials, SecurityContext};
 use super::process::PRIVATE_CACHE;
 use super::tickets::{Ticket, TicketStore};
-use crate::auth::sasl::kerberos::{Identity, split_principal};
-use crate::config::{AuthToLocalRules, JaasRole};
 
 /// Maximum number of unfinished exchanges; beyond it the oldest is dropped. Only a peer with a
 /// valid ticket can leave one unfinished.

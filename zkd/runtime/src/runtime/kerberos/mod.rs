@@ -33,12 +33,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot};
+use zkd_config::config::{Config, JaasRole};
 use zkd_proto::log;
 
 use self::frame::{HEADER_LEN, NOTICE_ID};
 pub(super) use self::frame::{HelperResponse, TOKEN_MAX};
 use self::process::HelperCommand;
-use crate::config::{Config, JaasRole};
 
 /// Capacity of the request queue to a helper. Senders wait while it is full.
 const REQUESTS_MAX: usize = 1024;

@@ -1,7 +1,8 @@
 //! The service principals of servers. Counterparts: `SecurityUtils`, `SaslServerPrincipal`.
 
-use crate::auth::sasl::kerberos::{Identity, split_principal};
-use crate::config::Config;
+use zkd_config::config::Config;
+use zkd_state::auth::sasl::kerberos::{Identity, split_principal};
+
 use crate::runtime::resolver::Resolver;
 
 /// Placeholder in the service principal for the host of the target server.

@@ -11,10 +11,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
+use zkd_config::config::{JaasRole, KerberosLogin, KerberosSettings, KerberosSource};
 
 use super::frame::{self, HEADER_LEN, HelperResponse, NOTICE_ID};
 use super::{hints, krb5_conf};
-use crate::config::{JaasRole, KerberosLogin, KerberosSettings, KerberosSource};
 
 /// Variables with which an operator chooses the library's replay cache.
 const REPLAY_CACHE_VARIABLES: [&str; 3] = ["KRB5RCACHENAME", "KRB5RCACHETYPE", "KRB5RCACHEDIR"];
@@ -201,8 +201,9 @@ impl Drop for BlockingHelper {
 
 #[cfg(test)]
 mod tests {
+    use zkd_config::config::Config;
+
     use super::*;
-    use crate::config::Config;
 
     /// Keytabs are passed in the environment, and the arguments contain no secrets.
     #[test]

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
+use zkd_state::auth::sasl::kerberos::split_principal;
 
 use super::gss::{Credentials, SecurityContext};
-use crate::auth::sasl::kerberos::split_principal;
 
 /// Interval between checks for tickets that are due for renewal.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

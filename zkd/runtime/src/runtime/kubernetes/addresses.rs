@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use zkd_proto::ids::ServerId;
 use zkd_proto::log;
 
 use super::api::ApiError;
 use super::{POLL_INTERVAL, PodContext};
-use crate::ids::ServerId;
 use crate::runtime::inbox::DriverSender;
 use crate::runtime::resolver::Resolver;
 

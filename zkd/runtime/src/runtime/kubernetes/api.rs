@@ -11,10 +11,10 @@ use std::time::Duration;
 use std::{env, fs};
 
 use serde_json::{Value, json};
+use zkd_config::config::{TlsConfig, bracket_host};
+use zkd_proto::ids::ServerId;
 
 use super::KubernetesOptions;
-use crate::config::{TlsConfig, bracket_host};
-use crate::ids::ServerId;
 use crate::runtime::tls::TlsClient;
 
 /// Directory in which Kubernetes provides a pod's token, namespace and CA.

@@ -24,6 +24,8 @@ use std::time::Duration;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::Instant;
+use zkd_config::config::{Config, Membership};
+use zkd_proto::ids::ServerId;
 use zkd_proto::log;
 
 use self::api::StatefulSetApi;
@@ -32,8 +34,6 @@ use super::driver::dynamic_config;
 use super::error::ServeError;
 use super::inbox::DriverSender;
 use super::net::PortListener;
-use crate::config::{Config, Membership};
-use crate::ids::ServerId;
 
 /// Interval at which a pod checks a condition that it waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
+use zkd_config::config::Config;
+use zkd_proto::ids::ServerId;
 
-use crate::config::Config;
-use crate::ids::ServerId;
 use crate::runtime::inbox::DriverSender;
 use crate::runtime::net::{BindError, PortListener};
 

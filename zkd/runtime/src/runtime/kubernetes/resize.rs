@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use zkd_proto::ids::ServerId;
+use zkd_state::quorum::ReconfigError;
+
 use super::api::{ApiError, ClaimState};
 use super::{PodContext, WaitLog};
-use crate::ids::ServerId;
-use crate::quorum::ReconfigError;
 use crate::runtime::inbox::{DriverSender, MemberStatus};
 
 /// Interval at which the leader reads the StatefulSet.

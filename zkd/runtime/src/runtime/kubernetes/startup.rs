@@ -16,18 +16,18 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
+use zkd_config::config::{Config, LearnerType, Membership};
+use zkd_proto::ids::ServerId;
 use zkd_proto::log;
 use zkd_proto::log::info;
+use zkd_replication::database::{DataDirs, remove_roster};
+use zkd_replication::storage::{RealDisk, StorageError};
 
 use super::api::{ApiError, ClaimState, STATIC_ANNOTATION, VolumeClaim};
 use super::{FIRST, LOG_INTERVAL, POLL_INTERVAL, PodContext, WaitLog};
-use crate::config::{Config, LearnerType, Membership};
-use crate::database::{DataDirs, remove_roster};
-use crate::ids::ServerId;
 use crate::runtime::driver::dynamic_config::{self, StartupMemberList};
 use crate::runtime::error::ServeError;
 use crate::runtime::inbox::DriverSender;
-use crate::storage::{RealDisk, StorageError};
 
 /// File in `dataDir` that makes the server the only member of its ensemble. Server 1 creates it at
 /// the first install; an operator creates it to recover from the loss of a quorum.
@@ -409,7 +409,7 @@ fn remove_file(path: &Path) -> Result<(), StorageError> {
 }
 
 fn fsync_parent(path: &Path) -> io::Result<()> {
-    crate::storage::disk::fsync_directory(&File::open(path.with_file_name("."))?)
+    zkd_replication::storage::disk::fsync_directory(&File::open(path.with_file_name("."))?)
 }
 
 fn io_error(action: &'static str, path: &Path, source: io::Error) -> StorageError {

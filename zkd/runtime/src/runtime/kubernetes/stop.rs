@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use zkd_proto::ids::ServerId;
 use zkd_proto::log;
+use zkd_state::quorum::QuorumVerifier;
 
 use super::api::{ApiError, StatefulSetSize};
 use super::resize::CHECK_INTERVAL;
 use super::{FIRST, LOG_INTERVAL, POLL_INTERVAL, PodContext, WaitLog, probes};
-use crate::ids::ServerId;
-use crate::quorum::QuorumVerifier;
 use crate::runtime::inbox::DriverSender;
 
 /// Part of the grace period that is left for the shutdown itself.

@@ -4,11 +4,10 @@
 //! split between two files. No signal is needed; SIGHUP would also force a reload of certificates.
 
 use std::fs::{self, File, Metadata};
-use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use nix::fcntl::OFlag;
 use nix::unistd::{dup2_stderr, dup2_stdout};

@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior};
+use zkd_config::config::bracket_host;
 
 use super::{DialedConnection, HostPort};
-use crate::config::bracket_host;
 use crate::runtime::os::ip_family;
 use crate::runtime::resolver::{Resolver, with_port};
 

@@ -3,8 +3,9 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use zkd_config::config::{Config, ServerAddress, ServerSpec};
+
 use super::{BindError, HostPort, ReservedPort, with_wildcard_hosts};
-use crate::config::{Config, ServerAddress, ServerSpec};
 use crate::runtime::os::ip_family;
 
 /// Listen backlog of the quorum port and of `observerMasterPort`.
@@ -126,9 +127,10 @@ fn shares_quorum_port(config: &Config, my_spec: &ServerSpec) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::ids::ServerId;
+    use zkd_state::quorum::View;
+
     use super::*;
-    use crate::ids::ServerId;
-    use crate::quorum::View;
 
     /// Checks server 1 of a list with these two hosts, on a host with the address 192.0.2.1.
     fn check(own: &str, other: &str, quorum_listen_on_all_ips: bool) -> Option<String> {

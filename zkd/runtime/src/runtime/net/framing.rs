@@ -29,8 +29,9 @@ impl MessageCursor {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::prng::Prng;
+
     use super::*;
-    use crate::prng::Prng;
 
     #[test]
     fn stops_at_every_end_of_a_message_wherever_the_pieces_end() {

@@ -15,11 +15,11 @@ use std::time::Duration;
 use socket2::{Domain, Socket, Type};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
+use zkd_config::config::bracket_host;
 use zkd_proto::log::{info, warn};
 
 use super::HostPort;
 use super::missing_addresses::MissingAddresses;
-use crate::config::bracket_host;
 use crate::runtime::os::ip_family;
 use crate::runtime::resolver::{Resolver, with_port};
 

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
+use zkd_config::config::Config;
 use zkd_proto::log;
+use zkd_replication::identity::SharedIdentity;
 
 use super::super::tls::{self, HostnameRules, ReloadableTls, TlsMode};
 use super::Stream;
 use super::quorum_auth::QuorumSasl;
-use crate::config::Config;
-use crate::identity::SharedIdentity;
 use crate::runtime::resolver::Resolver;
 
 /// Outgoing TCP connection to another server, before any handshake.

@@ -21,14 +21,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use zkd_config::config::{Config, JaasRole, Secret};
+use zkd_proto::jute::Record;
+use zkd_proto::record::quorum::{AUTH_MAGIC, QuorumAuthPacket};
+use zkd_state::auth::sasl::SaslError;
+use zkd_state::auth::sasl::digest_md5::{self, Challenge, Realm};
 
 use super::super::kerberos::{KerberosHelperHandle, TOKEN_MAX};
 use super::Stream;
-use crate::auth::sasl::SaslError;
-use crate::auth::sasl::digest_md5::{self, Challenge, Realm};
-use crate::config::{Config, JaasRole, Secret};
-use crate::jute::Record;
-use crate::record::quorum::{AUTH_MAGIC, QuorumAuthPacket};
 
 /// The DIGEST-MD5 realm and URI that are used between servers.
 const QUORUM_REALM: Realm = Realm {

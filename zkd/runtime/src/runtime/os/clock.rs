@@ -3,8 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use nix::time::{ClockId, clock_gettime};
-
-use crate::time::{Instant, Now};
+use zkd_proto::time::{Instant, Now};
 
 /// Returns `CLOCK_MONOTONIC` in microseconds. All processes on a host share this clock.
 #[must_use]

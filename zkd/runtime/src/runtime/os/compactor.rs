@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::pipeline::ZkServer;
+use zkd_state::pipeline::ZkServer;
 
 /// Interval between checks of a tree that needs no compaction.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);

@@ -7,9 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use zkd_state::pipeline::ZkServer;
+
 use super::memory_budget::{BYTES_PER_CONNECTION, MemoryBudget};
 use super::memory_monitor::private_rss_bytes;
-use crate::pipeline::ZkServer;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum growth, in bytes, that justifies a trim.

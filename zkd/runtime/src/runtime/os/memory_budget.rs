@@ -4,13 +4,12 @@
 //! fixed share of the *reserve*, the memory above that limit. The shares add up to well under the
 //! reserve; the rest is for buffers of constant size, requests in flight and the page cache.
 
-use crate::config::ThrottleConfig;
-use crate::pipeline::admission::budget::ClientBudget;
-use crate::zab::FlowLimits;
+use zkd_config::config::ThrottleConfig;
+use zkd_replication::zab::FlowLimits;
+use zkd_state::pipeline::admission::budget::ClientBudget;
 
-use super::malloc_trim;
-use super::memory_limit;
 use super::memory_monitor::private_rss_bytes;
+use super::{malloc_trim, memory_limit};
 
 const MIB: u64 = 1 << 20;
 /// The default reserve of a small container, where 10 % would not hold the constant buffers.

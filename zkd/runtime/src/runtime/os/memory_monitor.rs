@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::{SysconfVar, sysconf};
 use zkd_proto::log;
+use zkd_state::pipeline::ZkServer;
 
 use super::memory_budget::{MemoryBudget, default_client_budget};
 use super::memory_limit::heap_limit;
-use crate::pipeline::ZkServer;
 
 /// Bounds of the interval between two checks.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);

@@ -5,9 +5,8 @@
 
 use std::time::{Duration, Instant};
 
+use zkd_config::config::ThrottleConfig;
 use zkd_proto::log;
-
-use crate::config::ThrottleConfig;
 
 /// Spawns the pause monitor if it is enabled. It runs on the driver's thread, whose pauses matter
 /// most.

@@ -11,13 +11,13 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::record::txn::TxnRecord;
+use zkd_replication::zab::Outgoing;
 
 use super::LinkRole;
-use crate::ids::Zxid;
-use crate::jute::{Record, Writer};
-use crate::record::quorum::{QuorumPacket, packet};
-use crate::record::txn::TxnRecord;
-use crate::zab::Outgoing;
 
 /// A buffer of this length takes no more packets, so that it is freed soon after it is sent.
 const SEGMENT_BUFFER_BYTES_MAX: usize = 256 << 10;
@@ -180,10 +180,11 @@ fn without_digest(sent: &QuorumPacket) -> Option<QuorumPacket> {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::ids::{SessionId, Xid};
+    use zkd_proto::record::opcode::OpCode;
+    use zkd_proto::record::txn::{ErrorTxn, Txn, TxnDigest, TxnHeader};
+
     use super::*;
-    use crate::ids::{SessionId, Xid};
-    use crate::record::opcode::OpCode;
-    use crate::record::txn::{ErrorTxn, Txn, TxnDigest, TxnHeader};
 
     fn proposal(digest: Option<TxnDigest>) -> QuorumPacket {
         let record = TxnRecord {

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 
 use tokio::io::AsyncWriteExt;
+use zkd_proto::time::Instant as Time;
+use zkd_state::pipeline::ServerOptions;
 
 use super::*;
-use crate::pipeline::ServerOptions;
-use crate::time::Instant as Time;
 
 const LIMITS: LinkLimits = LinkLimits {
     learner_record_bytes_max: 4 << 20,
@@ -112,7 +112,7 @@ fn interleaved_packets_reach_their_own_links_in_order() {
 async fn a_learner_does_not_read_while_it_writes_a_snapshot() {
     let mut pair = link(LinkRole::Learner, None).await;
     let backlog = pair.links.backlog();
-    let weight = backlog.accounted_bytes(&[crate::zab::Write::Snapshot(Zxid(1))]);
+    let weight = backlog.accounted_bytes(&[zkd_replication::zab::Write::Snapshot(Zxid(1))]);
     backlog.add(weight);
     pair.stream.write_all(&proposal(1).to_vec()).await.unwrap();
     let early = tokio::time::timeout(Duration::from_millis(100), pair.inputs.recv()).await;
@@ -215,7 +215,7 @@ async fn snapshot_progress_is_reported_to_the_driver() {
     } = link(LinkRole::Learner, None).await;
     let mut tree = Vec::new();
     let mut cursor = SnapshotCursor::new();
-    assert!(cursor.next_chunk(&crate::tree::DataTree::new(), &mut tree, usize::MAX));
+    assert!(cursor.next_chunk(&zkd_state::tree::DataTree::new(), &mut tree, usize::MAX));
     let head = QuorumPacket::without_payload(packet::SNAP, Zxid(1)).to_vec();
     stream.write_all(&head).await.unwrap();
     for byte in &tree {

@@ -7,8 +7,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
-
-use crate::zab::Write;
+use zkd_replication::zab::Write;
 
 /// Gauge of the writes that wait for the storage thread.
 pub(crate) struct DiskBacklog {

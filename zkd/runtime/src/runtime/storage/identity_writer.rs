@@ -7,11 +7,10 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::data_state::DataStatus;
-use crate::database::{DataDirs, IdentityFiles};
-use crate::storage::RealDisk;
-use crate::zab::Write;
+use zkd_replication::database::{DataDirs, IdentityFiles};
+use zkd_replication::storage::RealDisk;
+use zkd_replication::zab::Write;
+use zkd_state::data_state::DataStatus;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

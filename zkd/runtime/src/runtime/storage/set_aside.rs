@@ -8,9 +8,9 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use crate::database::SetAside;
-use crate::storage::disk::fsync_directory;
-use crate::storage::{Dir, Disk, RealDisk, SET_ASIDE_PREFIX, StorageError};
+use zkd_replication::database::SetAside;
+use zkd_replication::storage::disk::fsync_directory;
+use zkd_replication::storage::{Dir, Disk, RealDisk, SET_ASIDE_PREFIX, StorageError};
 
 /// The directories of one operation, by their parents.
 #[derive(Default)]

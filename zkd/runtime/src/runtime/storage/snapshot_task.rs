@@ -9,16 +9,16 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use zkd_proto::log;
-
-use super::{SNAPSHOT_CHUNK_NODES, SnapshotPause, SnapshotReply, micros};
-use crate::database::{COMMIT_WAIT_MAX_MS, SNAPSHOT_RETRY_MS, SnapshotPlan};
-use crate::pipeline::ZkServer;
-use crate::runtime::error::SnapshotError;
-use crate::storage::worker::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
-use crate::storage::{
+use zkd_replication::database::{COMMIT_WAIT_MAX_MS, SNAPSHOT_RETRY_MS, SnapshotPlan};
+use zkd_replication::storage::worker::{FuzzySnapshot, SnapshotStep, WrittenSnapshot};
+use zkd_replication::storage::{
     Compression, Dir, Disk, RealDisk, StorageError, UNSYNCED_MAX_WHILE_SERVING, snapshot_bytes,
 };
-use crate::tree::{DataTree, SnapshotCursor};
+use zkd_state::pipeline::ZkServer;
+use zkd_state::tree::{DataTree, SnapshotCursor};
+
+use super::{SNAPSHOT_CHUNK_NODES, SnapshotPause, SnapshotReply, micros};
+use crate::runtime::error::SnapshotError;
 
 /// A snapshot of more than this many znodes is delayed by this long. The next write starts a new
 /// transaction log file, with 4 consecutive fsyncs, and should not compete for disk and CPU. A

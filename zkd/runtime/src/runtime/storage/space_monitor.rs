@@ -4,8 +4,7 @@
 //! only through snapshots, so a volume that is too small for the usual interval gets them sooner.
 
 use zkd_proto::log;
-
-use crate::storage::{Dir, Disk, RealDisk, purge_for_space};
+use zkd_replication::storage::{Dir, Disk, RealDisk, purge_for_space};
 
 /// Bytes of transactions between two checks of the free space.
 const CHECK_INTERVAL_BYTES: u64 = 256 << 10;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConfig, ClientConnection, Error};
+use zkd_config::config::TlsSettings;
 
 use super::certificate::{Certificate, CertificateRole};
 use super::identity::Identities;
@@ -18,7 +19,6 @@ use super::load_error::TlsLoadError;
 use super::stores::NamedStore;
 use super::validator::Validator;
 use super::{HostnameRules, algorithm_policy, client_config, error, load_validator};
-use crate::config::TlsSettings;
 
 /// Hint for a port that does not respond with TLS.
 const NO_TLS_HINT: &str = "this is probably not a TLS port, see secureClientPort in its zoo.cfg";

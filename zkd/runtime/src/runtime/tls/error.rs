@@ -3,10 +3,10 @@
 use std::io::{self, ErrorKind};
 
 use rustls::{AlertDescription, CertificateError, Error};
+use zkd_config::config::TlsSettings;
 
 use super::certificate::CertificateRole;
 use super::stores::NamedStore;
-use crate::config::TlsSettings;
 
 /// Returns the error for a plaintext connection to a port that requires TLS.
 pub(super) fn tls_required_error(settings: &TlsSettings) -> io::Error {

@@ -7,9 +7,9 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
+use zkd_config::config::{Config, TlsSettings};
 
 use super::subject;
-use crate::config::{Config, TlsSettings};
 use crate::runtime::resolver::{HostAddresses, Resolver};
 
 /// Apache ZooKeeper's two sets of host name verification rules. `fips-mode` selects one.
@@ -243,9 +243,9 @@ fn includes_source(addresses: &HostAddresses, source: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use rcgen::{CertificateParams, DnType, KeyPair, SanType};
+    use zkd_config::config::TlsConfig;
 
     use super::*;
-    use crate::config::TlsConfig;
     use crate::runtime::resolver::tests::{HOST, NameServerMode, TestNameServer};
 
     /// Creates a certificate with alternative names such as `DNS:zk1` and `IP:10.0.0.1`.

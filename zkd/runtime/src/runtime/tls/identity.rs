@@ -11,6 +11,7 @@ use rustls::client::ResolvesClientCert;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use x509_parser::time::ASN1Time;
+use zkd_config::config::TlsSettings;
 
 use super::algorithm_policy;
 use super::certificate::{Certificate, CertificateRole, WeakAlgorithmPolicy};
@@ -20,7 +21,6 @@ use super::load_error::{StoreError, TlsLoadError};
 use super::signature::SigningKey;
 use super::stores::NamedStore;
 use super::validator::prefix_error_with_subject;
-use crate::config::TlsSettings;
 
 /// The usable entries of a key store. There is at least one.
 #[derive(Debug)]

@@ -13,12 +13,12 @@ use openssl::pkey::{PKey, Private};
 use openssl::provider::Provider;
 use p12_keystore::Pkcs12Archive;
 use x509_parser::prelude::{FromDer, X509Certificate};
+use zkd_config::config::StoreFile;
 
 use super::certificate::Certificate;
 use super::load_error::{StoreError, TlsLoadError};
 use super::revocation::RevocationList;
 use super::{jks, pem};
-use crate::config::StoreFile;
 
 /// The magic number of JCEKS, Java's store for secret keys.
 const JCEKS_MAGIC: [u8; 4] = [0xce; 4];

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
+use zkd_config::config::TlsSettings;
 
 use super::certificate::CertificateRole;
 use super::identity::Identities;
 use super::{STATUS_PROTOCOL, client_config, own_certificates_validator};
-use crate::config::TlsSettings;
 
 /// TLS client with a server's own key store.
 #[derive(Clone, Debug)]

@@ -48,8 +48,7 @@ use tokio::io::AsyncBufReadExt;
 use tokio::net::TcpStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 use x509_parser::time::ASN1Time;
-
-use crate::config::{ClientAuth, TlsSettings};
+use zkd_config::config::{ClientAuth, TlsSettings};
 
 use self::certificate::{CertificateRole, WeakAlgorithmPolicy};
 pub use self::client::{SecureStream, TlsClient};

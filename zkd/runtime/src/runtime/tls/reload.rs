@@ -11,13 +11,13 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use x509_parser::time::ASN1Time;
+use zkd_config::config::TlsSettings;
 use zkd_proto::log::{error, info, warn};
 
 use super::expiry::{self, Validity};
 use super::keystore;
 use super::load_error::TlsLoadError;
 use super::stores::NamedStore;
-use crate::config::TlsSettings;
 
 /// Interval between checks of the files. Certificates are renewed days before they expire.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

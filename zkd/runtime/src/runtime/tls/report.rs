@@ -2,12 +2,13 @@
 
 use std::net::Ipv4Addr;
 
+use zkd_config::config::{Config, TlsSettings};
+
 use super::certificate::{Certificate, CertificateRole};
 use super::rejection::ChainError;
 use super::reload::FromFiles;
 use super::stores::NamedStore;
 use super::{ClientTrust, HostnameRules, OwnCertificate, ReloadableTrust, TlsContext};
-use crate::config::{Config, TlsSettings};
 use crate::runtime::os::ip_family;
 
 /// Summary of the key stores and trust stores that a server would load.

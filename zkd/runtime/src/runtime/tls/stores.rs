@@ -5,8 +5,9 @@
 //! connects. As in `X509Util`, such a store applies if it has a location, and inherits no password
 //! from the store that it replaces.
 
+use zkd_config::config::{StoreFile, TlsSettings};
+
 use super::certificate::CertificateRole;
-use crate::config::{StoreFile, TlsSettings};
 
 /// A store with the name under which it is configured.
 #[derive(Debug, PartialEq, Eq)]
@@ -64,6 +65,7 @@ mod tests {
     use std::fs;
 
     use tempfile::TempDir;
+    use zkd_config::config::Config;
 
     use super::super::reload::{FromFiles, ReloadTrigger};
     use super::super::tests::{TestCa, handshake, settings};
@@ -71,7 +73,6 @@ mod tests {
         ReloadableTls, ReloadableTrust, TlsContext, check_tls, own_certificate_errors,
     };
     use super::*;
-    use crate::config::Config;
 
     /// Returns quorum settings with one CA for the accepting and one for the connecting side.
     fn separate(dir: &TempDir, accepting: &TestCa, connecting: &TestCa) -> TlsSettings {

@@ -11,12 +11,12 @@ use rcgen::{
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
+use zkd_config::config::{Secret, StoreFile, TlsConfig};
+use zkd_proto::prng::Prng;
 
 use super::super::net::Stream;
 use super::reload::ReloadTrigger;
 use super::*;
-use crate::config::{Secret, StoreFile, TlsConfig};
-use crate::prng::Prng;
 
 /// The password of the stores in `testdata/tls`.
 const PASSWORD: &str = "mellon";
@@ -529,7 +529,7 @@ fn cipher_suite_names_match_java() {
     let provider = rustls::crypto::ring::default_provider();
     let suites = provider.cipher_suites.iter();
     let names: Vec<String> = suites.map(|suite| java_name(suite.suite())).collect();
-    assert_eq!(names, crate::config::CIPHER_SUITES);
+    assert_eq!(names, zkd_config::config::CIPHER_SUITES);
 }
 
 #[tokio::test]

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{Reader, Record};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{MultiTxn, SetDataTxn, Txn, TxnRecord};
 
 use super::{AckedWrite, Violation, WriteRequest};
-use crate::error::ErrorCode;
-use crate::ids::Zxid;
-use crate::jute::{Reader, Record};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{MultiTxn, SetDataTxn, Txn, TxnRecord};
 
 /// Start of the paths that only one request of a run uses. Such a path serves as the value of a
 /// write that has none, and that may become a `check` operation.

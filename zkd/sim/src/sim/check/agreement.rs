@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::txn::TxnRecord;
+
 use super::{TxnDelivery, Violation};
-use crate::ids::Zxid;
-use crate::record::txn::TxnRecord;
 
 pub(super) fn check(
     delivered: &TxnDelivery<'_>,

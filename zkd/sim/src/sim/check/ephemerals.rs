@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use zkd_proto::ids::{ServerId, SessionId, Zxid};
+use zkd_proto::jute::Record;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{DeleteTxn, MultiOp, Txn, TxnRecord};
+use zkd_state::tree::DataTree;
+
 use super::Violation;
-use crate::ids::{ServerId, SessionId, Zxid};
-use crate::jute::Record;
-use crate::record::opcode::OpCode;
-use crate::record::txn::{DeleteTxn, MultiOp, Txn, TxnRecord};
-use crate::tree::DataTree;
 
 /// Checks that a tree has no ephemeral znode of an unknown session.
 pub(super) fn check_no_orphan_ephemerals(server: ServerId, tree: &DataTree) -> Option<Violation> {

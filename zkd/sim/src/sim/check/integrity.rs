@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::record::txn::TxnRecord;
+
 use super::{EpochStart, TxnDelivery, Violation};
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::record::txn::TxnRecord;
 
 pub(super) fn check(
     delivered: &TxnDelivery<'_>,

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::ids::{Epoch, ServerId};
+
 use super::Violation;
-use crate::ids::{Epoch, ServerId};
 
 /// Records `server` as the leader of `epoch`, and reports an earlier, different leader. `leading`
 /// are the servers that currently consider themselves its leader.

@@ -23,17 +23,17 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{Txn, TxnRecord};
+use zkd_state::tree::DataTree;
 
 pub(super) use self::acked::UNIQUE_PATH_PREFIX;
 use self::primary_integrity::EpochStart;
 pub(super) use self::rewind::HistoryPoint;
 use self::rewind::PermittedDataLosses;
 use super::Coverage;
-use crate::error::ErrorCode;
-use crate::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{Txn, TxnRecord};
-use crate::tree::DataTree;
 
 /// Violation of a checked property.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::txn::{Txn, TxnRecord};
 
 use super::acked::first_value;
 use super::{ReadAfterReconnect, Violation};
-use crate::ids::Zxid;
-use crate::record::txn::{Txn, TxnRecord};
 
 pub(super) fn check(
     reads: &[ReadAfterReconnect],

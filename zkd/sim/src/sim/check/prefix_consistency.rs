@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::Excluded;
 
+use zkd_proto::ids::{ServerId, Zxid};
+use zkd_proto::record::txn::TxnRecord;
+use zkd_state::tree::DataTree;
+
 use super::{TxnDelivery, Violation};
-use crate::ids::{ServerId, Zxid};
-use crate::record::txn::TxnRecord;
-use crate::tree::DataTree;
 
 pub(super) fn check(
     delivered: &TxnDelivery<'_>,

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
 
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::record::txn::TxnRecord;
+
 use super::{TxnDelivery, Violation};
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::record::txn::TxnRecord;
 
 /// A leader's state at the start of its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use zkd_proto::ids::{Epoch, Zxid};
+
 use super::{AckedWatermark, CheckerState, Violation};
-use crate::ids::{Epoch, Zxid};
 
 /// A zxid counter at least this high identifies a restored database. No run has that many
 /// transactions.
@@ -206,10 +207,11 @@ impl AckedWatermark {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::error::ErrorCode;
+    use zkd_proto::ids::{SessionId, Xid};
+    use zkd_proto::record::opcode::OpCode;
+
     use super::*;
-    use crate::error::ErrorCode;
-    use crate::ids::{SessionId, Xid};
-    use crate::record::opcode::OpCode;
     use crate::sim::check::{AckedWrite, WriteRequest};
 
     #[test]

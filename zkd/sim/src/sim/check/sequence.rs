@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::ids::Zxid;
+use zkd_proto::path;
+
 use super::{AckedWrite, Violation};
-use crate::ids::Zxid;
-use crate::path;
 
 pub(super) fn check(acked: &[AckedWrite]) -> Option<Violation> {
     let mut creates: Vec<_> = acked

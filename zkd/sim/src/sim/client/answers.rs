@@ -1,14 +1,15 @@
 //! Checks the responses and watch events that a simulated client receives.
 
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{Reader, Record};
+use zkd_proto::record::data::Stat;
+use zkd_proto::record::keeper::FEATURE_FLAGS;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{MultiHeader, ReplyHeader, WatcherEvent, xid};
+
 use super::requests::{ATOMIC_PAIR_PATHS, INVALID_CREATE_PATH};
 use super::{Client, PendingRequest};
-use crate::error::ErrorCode;
-use crate::ids::Zxid;
-use crate::jute::{Reader, Record};
-use crate::record::data::Stat;
-use crate::record::keeper::FEATURE_FLAGS;
-use crate::record::opcode::OpCode;
-use crate::record::proto::{MultiHeader, ReplyHeader, WatcherEvent, xid};
 use crate::sim::check::{AckedWrite, CheckerState, Violation, WriteRequest};
 
 impl Client {

@@ -3,10 +3,11 @@
 
 use std::ops::Range;
 
+use zkd_proto::ids::{SessionId, Zxid};
+use zkd_proto::record::proto::ReplyHeader;
+
 use super::Client;
 use super::requests::LOCK;
-use crate::ids::{SessionId, Zxid};
-use crate::record::proto::ReplyHeader;
 use crate::sim::check::CheckerState;
 
 /// Timestamps, in µs, from which a client concludes that it is connected. Traffic is timed at the

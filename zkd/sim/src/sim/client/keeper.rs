@@ -5,16 +5,16 @@
 //! recognize its transaction even if it has no effect.
 
 use bytes::Bytes;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
+use zkd_proto::prng::Prng;
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::keeper::{FEATURE_FLAGS, FeatureFlag, KeeperOp};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{CreateRequest, MultiHeader};
 
 use super::requests::SEQUENTIAL_PARENT_PATH;
 use super::{Client, PendingRequest};
-use crate::error::ErrorCode;
-use crate::jute::{DecodeError, Reader, Record, Writer};
-use crate::prng::Prng;
-use crate::record::data::Acl;
-use crate::record::keeper::{FEATURE_FLAGS, FeatureFlag, KeeperOp};
-use crate::record::opcode::OpCode;
-use crate::record::proto::{CreateRequest, MultiHeader};
 use crate::sim::check::{CheckerState, UNIQUE_PATH_PREFIX};
 
 /// The subtree that the extensions create and remove, parents first.

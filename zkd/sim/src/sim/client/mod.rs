@@ -21,18 +21,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
+use zkd_proto::client::{FrameDecoder, SessionState};
+use zkd_proto::ids::{ConnId, ServerId, Xid, Zxid};
+use zkd_proto::jute::Record;
+use zkd_proto::prng::Prng;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::ConnectResponse;
 
 use self::belief::ClientConnectionTimes;
 use self::keeper::{KeeperClient, KeeperWrite};
 use self::watches::WatchTracker;
 use super::check::{AckedWatermark, CheckerState, ReadAfterReconnect};
 use super::profile::{NoQuorumFeature, RunProfile};
-use crate::client::{FrameDecoder, SessionState};
-use crate::ids::{ConnId, ServerId, Xid, Zxid};
-use crate::jute::Record;
-use crate::prng::Prng;
-use crate::record::opcode::OpCode;
-use crate::record::proto::ConnectResponse;
 
 /// Identifies a client's open connection to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,17 +1,17 @@
 //! Generates the requests of a simulated client.
 
 use bytes::Bytes;
-
-use super::{Client, PendingRequest};
-use crate::client;
-use crate::ids::Xid;
-use crate::jute::{Record, Writer};
-use crate::record::data::Acl;
-use crate::record::opcode::OpCode;
-use crate::record::proto::{
+use zkd_proto::client;
+use zkd_proto::ids::Xid;
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{
     AddWatchRequest, CreateRequest, MultiHeader, PathVersionRequest, PathWatchRequest,
     ReconfigRequest, SetDataRequest, SetWatches2, xid,
 };
+
+use super::{Client, PendingRequest};
 use crate::sim::operator::SMALL_MAX_BUFFER;
 
 /// Znodes that all clients read and write.
@@ -40,7 +40,7 @@ impl Client {
 
     /// Returns a reconfig request.
     pub(in crate::sim) fn reconfigure(&mut self, change: &ReconfigRequest) -> Vec<u8> {
-        self.encode_and_track_request(OpCode::Reconfig, crate::path::CONFIG, false, |out| {
+        self.encode_and_track_request(OpCode::Reconfig, zkd_proto::path::CONFIG, false, |out| {
             change.encode(out)
         })
     }

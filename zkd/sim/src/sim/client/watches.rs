@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::Zxid;
-use crate::record::proto::SetWatches2;
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::proto::SetWatches2;
 
 /// Watch event types, as encoded on the wire.
 const CREATED: i32 = 1;

@@ -1,12 +1,13 @@
 //! The operator's tasks on configuration files, and the checks that belong to them.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_replication::election::{self, Notification, Vote};
+use zkd_replication::peer::Input;
+use zkd_state::quorum::CommittedAndNextViews;
+
 use super::{StepOutcome, Task};
-use crate::election::{self, Notification, Vote};
-use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::peer::Input;
-use crate::quorum::CommittedAndNextViews;
-use crate::record::quorum::{QuorumPacket, packet};
 use crate::sim::Violation;
 use crate::sim::profile::{RunProfile, server_line};
 use crate::sim::world::World;

@@ -1,10 +1,14 @@
 //! The operator's tasks on data directories: backups, restores and wiped disks.
 
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_replication::database;
+use zkd_replication::peer::RestoreState;
+use zkd_replication::storage::faulty_disk::FaultyDisk;
+use zkd_replication::storage::{self, backup};
+use zkd_state::tree::DataTree;
+
 use super::stale_server::StaleServer;
 use super::{RestoreMethod, StepOutcome, Task};
-use crate::database;
-use crate::ids::{Epoch, ServerId, Zxid};
-use crate::peer::RestoreState;
 use crate::sim::Violation;
 use crate::sim::check::HistoryPoint;
 use crate::sim::data_faults::is_data_file;
@@ -13,9 +17,6 @@ use crate::sim::profile::RunProfile;
 use crate::sim::server::SimServer;
 use crate::sim::storage::{DroppedFiles, Job};
 use crate::sim::world::{Event, World};
-use crate::storage::faulty_disk::FaultyDisk;
-use crate::storage::{self, backup};
-use crate::tree::DataTree;
 
 /// How long an ensemble is down for a restore. It exceeds every network delay.
 pub(super) const DOWNTIME_US: u64 = 2_000_000;

@@ -7,12 +7,12 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use zkd_proto::client::SessionState;
+use zkd_proto::ids::{Epoch, ServerId};
+use zkd_state::data_state::has_no_client_changes;
 
 use super::data::{DOWNTIME_US, has_stored_id, last_zxid_if_all_durable};
 use super::{StepOutcome, Task};
-use crate::client::SessionState;
-use crate::data_state::has_no_client_changes;
-use crate::ids::{Epoch, ServerId};
 use crate::sim::Violation;
 use crate::sim::faults::Directions;
 use crate::sim::server::{ConnWaker, SimServer};

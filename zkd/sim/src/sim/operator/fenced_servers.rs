@@ -3,9 +3,10 @@
 //!
 //! The new id keeps them out of every election, so all other faults continue meanwhile.
 
+use zkd_proto::ids::ServerId;
+
 use super::data::{DOWNTIME_US, has_stored_id};
 use super::{StepOutcome, Task, can_lose_one};
-use crate::ids::ServerId;
 use crate::sim::server::SimServer;
 use crate::sim::world::World;
 

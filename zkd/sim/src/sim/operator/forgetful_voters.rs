@@ -3,17 +3,18 @@
 //!
 //! The affected voters are never a quorum, which would look like a first start.
 
+use zkd_proto::ids::{Epoch, ServerId};
+use zkd_replication::database::IdentityRecord;
+use zkd_replication::storage::Dir;
+use zkd_state::quorum::{QuorumVerifier, View};
+
 use super::data::Backup;
 use super::{StepOutcome, Task};
-use crate::database::IdentityRecord;
-use crate::ids::{Epoch, ServerId};
-use crate::quorum::{QuorumVerifier, View};
 use crate::sim::faults::Directions;
 use crate::sim::oracle::OracleGrant;
 use crate::sim::profile::server_line;
 use crate::sim::server::SimServer;
 use crate::sim::world::World;
-use crate::storage::Dir;
 
 /// The operator's next step with voters that forget.
 pub(super) enum ForgetStep {

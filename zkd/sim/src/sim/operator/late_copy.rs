@@ -1,15 +1,16 @@
 //! The operator copies a running server's files, and a little later puts the copy over them without
 //! deleting any. Apache ZooKeeper then starts from the copy, unless it has begun a new file since.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{Epoch, ServerId};
+use zkd_replication::storage::faulty_disk::FaultyDisk;
+use zkd_replication::storage::{self, offline};
+
 use super::data::last_zxid_if_all_durable;
 use super::{StepOutcome, Task};
-use crate::event::ServerState;
-use crate::ids::{Epoch, ServerId};
 use crate::sim::check::HistoryPoint;
 use crate::sim::lifecycle::Expectation;
 use crate::sim::world::World;
-use crate::storage::faulty_disk::FaultyDisk;
-use crate::storage::{self, offline};
 
 /// A copy of the files of a follower or a standalone server.
 pub(super) struct LiveCopy {

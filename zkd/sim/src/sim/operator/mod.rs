@@ -18,6 +18,9 @@ mod stale_server;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use zkd_proto::ids::{Epoch, ServerId};
+use zkd_proto::prng::Prng;
+use zkd_state::quorum::CommittedAndNextViews;
 
 pub(super) use self::configuration::{SMALL_MAX_BUFFER, Settings};
 use self::data::Backup;
@@ -28,9 +31,6 @@ use self::rollback::RollbackStep;
 use self::stale_server::StaleServer;
 use super::profile::{NoQuorumFeature, RunProfile};
 use super::world::{Event, World};
-use crate::ids::{Epoch, ServerId};
-use crate::prng::Prng;
-use crate::quorum::CommittedAndNextViews;
 
 /// Salt that separates the operator's random stream from the seed's other streams.
 const OPERATOR_PRNG_SALT: u64 = 0x6f70_6572_6174_6f72;

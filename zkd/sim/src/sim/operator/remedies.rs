@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::data_state::DataReason;
-use crate::database::{IdentityRecord, remove_roster};
-use crate::ids::{Epoch, ServerId};
+use zkd_proto::ids::{Epoch, ServerId};
+use zkd_replication::database::{IdentityRecord, remove_roster};
+use zkd_replication::storage::{Dir, restored};
+use zkd_state::data_state::DataReason;
+
 use crate::sim::server::SimServer;
 use crate::sim::world::World;
-use crate::storage::{Dir, restored};
 
 impl SimServer {
     /// Returns true if the server has served, and still has the data of that time.

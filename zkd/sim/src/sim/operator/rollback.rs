@@ -2,13 +2,14 @@
 //! lag. It looks as if it had crashed, so the quorum serves without the latest writes. The servers
 //! that have those writes must keep them until the operator decides.
 
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_replication::storage::faulty_disk::FaultyDisk;
+use zkd_state::data_state::has_no_client_changes;
+
 use super::data::DOWNTIME_US;
 use super::{StepOutcome, Task};
-use crate::data_state::has_no_client_changes;
-use crate::ids::{Epoch, ServerId, Zxid};
 use crate::sim::faults::Directions;
 use crate::sim::world::World;
-use crate::storage::faulty_disk::FaultyDisk;
 
 /// The operator's next step with a voter that is rolled back.
 pub(super) enum RollbackStep {

@@ -4,13 +4,14 @@
 //! therefore those that cause no such election there: a pause shorter than `syncLimit`, and the
 //! loss of the leader once the server has recorded its conflict.
 
+use zkd_proto::ids::{Epoch, ServerId};
+use zkd_replication::database::IdentityRecord;
+use zkd_replication::storage::{Dir, salvage};
+
 use super::data::DOWNTIME_US;
 use super::{StepOutcome, Task};
-use crate::database::IdentityRecord;
-use crate::ids::{Epoch, ServerId};
 use crate::sim::Violation;
 use crate::sim::world::World;
-use crate::storage::{Dir, salvage};
 
 /// Range of a pause in µs: longer than `leaderTimeoutMs`, and well below `syncLimit`.
 const PAUSE_US: (u64, u64) = (1_800_000, 3_500_000);

@@ -11,10 +11,9 @@ pub mod kerberos;
 
 use std::collections::BTreeMap;
 
+use zkd_config::config::Secret;
+use zkd_proto::record::data::Id;
 pub use zkd_proto::sasl::{CLIENT_REALM, NonceKey, SaslError, digest_md5};
-
-use crate::config::Secret;
-use crate::record::data::Id;
 
 use self::digest_md5::Challenge;
 use self::kerberos::{GssOutcome, PrincipalMapping};

@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use zkd_proto::prng::Prng;
+use zkd_proto::time::Instant;
+
 use super::window::Window;
-use crate::prng::Prng;
-use crate::time::Instant;
 
 /// Amount of activity of a client, a session or one request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -28,20 +28,19 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use zkd_proto::ids::{SessionId, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::time::Instant;
 
 pub(crate) use self::counts::{ConnectionActivity, Counts};
 use self::heavy_hitters::HeavyHitters;
 pub(crate) use self::ranking::{ActivitySnapshot, OpenConnection};
 pub use self::report::{ActivityReport, Load, Member, Row, ServerReport, SortKey, Table};
-pub use self::request::printable;
-pub use self::request::{operation_name, operations, path_text};
+pub use self::request::{operation_name, operations, path_text, printable};
 pub use self::sample::Requester;
 use self::sample::Sampler;
 pub(crate) use self::sample::{Sample, SampleTicket};
 use self::window::Window;
-use crate::ids::{SessionId, Zxid};
-use crate::record::opcode::OpCode;
-use crate::time::Instant;
 
 /// Maximum number of slow requests that wait to be logged. Further ones are only counted.
 const SLOW_REQUESTS_MAX: usize = 1024;

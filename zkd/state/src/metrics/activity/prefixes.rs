@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::record::opcode::OpCode;
+
 use super::report::{Load, SortKey};
 use super::{Requester, operation_name};
-use crate::record::opcode::OpCode;
 
 /// Part of the total load that a path or prefix needs for a row of its own.
 const SHARE_MIN: f64 = 0.02;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
+use zkd_proto::ids::{ConnId, SessionId};
+
 use super::prefixes::{self, SampleGroup, WeightedSample};
 use super::report::{self, ActivityReport, Load, Row, SortKey, Table};
 use super::{ClosedConnections, Counts, Requester, Sample, path_text};
-use crate::ids::{ConnId, SessionId};
 
 /// Recent activity of an open connection.
 #[derive(Clone, Debug)]

@@ -1,9 +1,10 @@
 //! Finds the paths in a request, and turns paths and operations into text that is safe to print.
 
+use zkd_proto::jute::{DecodeError, Reader, Record};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::MultiHeader;
+
 use super::Sample;
-use crate::jute::{DecodeError, Reader, Record};
-use crate::record::opcode::OpCode;
-use crate::record::proto::MultiHeader;
 
 /// Returns the opcode and the path of each operation of a request that has a path. A multi has
 /// several. The list ends early at a malformed operation, or after one of ClickHouse Keeper's.

@@ -9,13 +9,13 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use zkd_proto::ids::SessionId;
+use zkd_proto::prng::Prng;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::time::Instant;
 
 use super::Counts;
 use super::window::{self, Window};
-use crate::ids::SessionId;
-use crate::prng::Prng;
-use crate::record::opcode::OpCode;
-use crate::time::Instant;
 
 /// Maximum number of samples per time slot.
 pub(super) const SAMPLES_MAX: usize = 1024;

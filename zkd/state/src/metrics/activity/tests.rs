@@ -2,12 +2,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use zkd_proto::ids::ConnId;
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::proto::MultiHeader;
+
 use super::heavy_hitters::KEYS_MAX;
 use super::sample::SAMPLES_MAX;
 use super::*;
-use crate::ids::ConnId;
-use crate::jute::{Record, Writer};
-use crate::record::proto::MultiHeader;
 
 /// The last millisecond of a time slot.
 const NOW: Instant = Instant(101_999);

@@ -3,7 +3,7 @@
 //! Slots are aligned to the clock, so all windows of a server cover the same period. They rotate
 //! when they are written to, so an idle connection costs nothing.
 
-use crate::time::Instant;
+use zkd_proto::time::Instant;
 
 /// Length of a slot in ms. A report covers between one and two slots.
 pub(super) const SLOT_MS: u64 = 2000;

@@ -1,9 +1,10 @@
 //! One connection's share of the server's backpressure state.
 
+use zkd_proto::time::Instant;
+
 use super::budget::{Charge, WaitTicket};
 use super::outstanding::{BATCH_REQUESTS, ConnectionUsage};
 use super::throttle::ThrottleEntry;
-use crate::time::Instant;
 
 /// Flow-control state of one connection: what it is charged for, and which limit it waits for.
 #[derive(Default)]

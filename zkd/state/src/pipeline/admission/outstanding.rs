@@ -17,10 +17,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use zkd_proto::time::Instant;
+
 use super::budget::{Account, ClientBudget, TURN_BYTES, charged_request_bytes};
 use super::throttle::ThrottledConnectionQueue;
 use super::window::AdmissionWindow;
-use crate::time::Instant;
 
 /// Number of small requests that make an efficient batch for one connection.
 pub(super) const BATCH_REQUESTS: usize = 16;

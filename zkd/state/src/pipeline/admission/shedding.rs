@@ -3,15 +3,15 @@
 //!
 //! Counterparts: `ZooKeeperServer.checkRequestSizeWhenMessageReceived`, `RequestThrottler`.
 
-use crate::config::ThrottleConfig;
-use crate::error::ErrorCode;
-use crate::metrics::Metrics;
-use crate::record::opcode::OpCode;
-use crate::time::Instant;
+use zkd_config::config::ThrottleConfig;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::time::Instant;
 
 use super::flow_control::FlowControl;
 use super::outstanding::{ConnectionUsage, OutstandingTracker};
 use super::throttle::consume_bytes_get_wait_ms;
+use crate::metrics::Metrics;
 use crate::pipeline::close_reason::CloseReason;
 
 /// Size in bytes of a frame's length prefix.

@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use zkd_config::config::ThrottleConfig;
+use zkd_proto::prng::Prng;
+use zkd_proto::time::Instant;
 
-use crate::config::ThrottleConfig;
 use crate::pipeline::Waker;
-use crate::prng::Prng;
-use crate::time::Instant;
 
 /// Probability 1, in parts per million. Probabilities and ratios in this module use that unit.
 const PPM: u32 = 1_000_000;

@@ -5,9 +5,10 @@
 //! requests that the server completes in [`QUEUE_TIME_MS`]. The second rule bounds the delay for
 //! new clients and those of other servers, and keeps the limit if a disk or a link is slow.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 
-use crate::time::Instant;
+use zkd_proto::time::Instant;
 
 /// Maximum factor by which the limit grows.
 const GROWTH_MAX: usize = 16;

@@ -3,15 +3,16 @@
 //! A successful write is recorded by its effect: a `create` line, a `delete` line for each deleted
 //! znode, or no line if nothing changed.
 
+use zkd_proto::error::ErrorCode;
+use zkd_proto::jute::{Reader, Record};
+use zkd_proto::record::keeper::KeeperOp;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{DeleteTxn, MultiOp, Txn};
+
 use super::{AuditLine, Change, Outcome};
-use crate::error::ErrorCode;
-use crate::jute::{Reader, Record};
 use crate::pipeline::Request;
 use crate::pipeline::keeper::write::pair_with_results;
 use crate::pipeline::prep::{MultiPart, split_multi};
-use crate::record::keeper::KeeperOp;
-use crate::record::opcode::OpCode;
-use crate::record::txn::{DeleteTxn, MultiOp, Txn};
 use crate::tree::{TxnResult, TxnResultBody};
 
 /// Returns the operations of `request` if it is a multi with write extensions.

@@ -10,16 +10,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use parking_lot::Mutex;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{ConnId, SessionId};
+use zkd_proto::jute::Reader;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{Txn, TxnRecord};
 
 use super::{
     Change, Outcome, audit_lines_for_result, keeper, lines_for_unmatched_request, operation_name,
 };
-use crate::error::ErrorCode;
-use crate::ids::{ConnId, SessionId};
-use crate::jute::Reader;
 use crate::pipeline::Request;
-use crate::record::opcode::OpCode;
-use crate::record::txn::{Txn, TxnRecord};
 use crate::tree::TxnResult;
 
 /// Queue of unrecorded writes for each session; a leaf of the lock order.

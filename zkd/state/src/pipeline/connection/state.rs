@@ -38,11 +38,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{ConnId, SessionId, Xid, Zxid};
+use zkd_proto::jute::{Reader, Writer};
+use zkd_proto::log;
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::TxnRecord;
+use zkd_proto::time::Instant;
 
 pub(crate) use self::activity::CompletedRequest;
 pub(crate) use self::counters::ConnectionCounters;
-use zkd_proto::log;
-
 use self::failover::FailoverState;
 use self::keeper::KeeperUsage;
 use self::long_list::LongList;
@@ -52,9 +58,6 @@ use self::session::ClientSession;
 pub(crate) use self::session::SessionScope;
 use self::takeover::Takeover;
 use crate::auth::{self, Ids};
-use crate::error::ErrorCode;
-use crate::ids::{ConnId, SessionId, Xid, Zxid};
-use crate::jute::{Reader, Writer};
 use crate::metrics::activity::ConnectionActivity;
 use crate::pipeline::admission::budget::ClientBudget;
 use crate::pipeline::admission::flow_control::FlowControl;
@@ -66,10 +69,6 @@ use crate::pipeline::read::{ReadContext, ReadRequest, is_read};
 use crate::pipeline::reply::{self, OpenReplyFrame};
 use crate::pipeline::stats::{BatchStats, ConnectionStats};
 use crate::pipeline::{Origin, Request, SYNC_ROOT};
-use crate::planted::{self, Planted};
-use crate::record::opcode::OpCode;
-use crate::record::txn::TxnRecord;
-use crate::time::Instant;
 use crate::tree::{DataTree, TxnResult};
 
 /// Number of pending requests at which the server stops reading from a connection.

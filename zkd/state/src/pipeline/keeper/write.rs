@@ -10,15 +10,15 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::keeper::KeeperOp;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::MultiHeader;
 
-use crate::error::ErrorCode;
-use crate::ids::{Xid, Zxid};
-use crate::jute::{Record, Writer};
 use crate::pipeline::prep::{MultiPart, split_multi};
 use crate::pipeline::reply::{self, OpenReplyFrame};
-use crate::record::keeper::KeeperOp;
-use crate::record::opcode::OpCode;
-use crate::record::proto::MultiHeader;
 use crate::tree::{TxnResult, TxnResultBody};
 
 /// How the client sent a write extension, which determines the layout of the response.

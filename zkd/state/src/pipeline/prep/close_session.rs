@@ -17,16 +17,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::ids::{SessionId, Xid, Zxid};
-use crate::pipeline::Request;
-use crate::planted::{self, Planted};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{CloseSessionTxn, CreateSessionTxn, DeleteTxn, MultiTxn, Txn, TxnHeader};
-use crate::session::SessionTracker;
-use crate::time::Instant;
-use crate::tree::DataTree;
+use zkd_proto::ids::{SessionId, Xid, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{
+    CloseSessionTxn, CreateSessionTxn, DeleteTxn, MultiTxn, Txn, TxnHeader,
+};
+use zkd_proto::time::Instant;
 
 use super::{Prep, RequestContext, TXN_FIXED_BYTES_MAX, multi};
+use crate::pipeline::Request;
+use crate::session::SessionTracker;
+use crate::tree::DataTree;
 
 /// Session timeout, in ms, that marks a session whose ephemerals are being deleted in several
 /// transactions.

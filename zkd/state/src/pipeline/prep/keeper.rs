@@ -14,16 +14,16 @@
 
 use std::collections::BTreeMap;
 
+use zkd_proto::error::ErrorCode;
 use zkd_proto::log;
+use zkd_proto::record::data::{Stat, perms};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{CheckVersionTxn, DeleteTxn, MultiOp, Txn};
 
 use super::multi::{OP_OVERHEAD, encode_multi_op};
 use super::operation::{CreateMode, CreateOp, KeeperWrite};
 use super::outstanding_changes::PendingNodeState;
 use super::{Prep, RequestContext, check_path, parent_if_deletable};
-use crate::error::ErrorCode;
-use crate::record::data::{Stat, perms};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{CheckVersionTxn, DeleteTxn, MultiOp, Txn};
 use crate::tree::{DataTree, EphemeralKind, NodeRef};
 
 /// Maximum total size of the paths that the `RemoveRecursive` operations of one request examine, as

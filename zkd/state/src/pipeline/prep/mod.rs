@@ -27,22 +27,17 @@ mod reconfig;
 mod sequence;
 
 use bytes::Bytes;
-
-use crate::auth::AuthConfig;
-use crate::error::ErrorCode;
-use crate::ids::Zxid;
-use crate::jute::Reader;
-use crate::path;
-use crate::quorum::ReconfigRules;
-use crate::record::data::{Acl, StatPersisted, perms};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::Reader;
+use zkd_proto::path;
+use zkd_proto::record::data::{Acl, StatPersisted, perms};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{
     CheckVersionTxn, CreateContainerTxn, CreateSessionTxn, CreateTtlTxn, CreateTxn, DeleteTxn,
     ErrorTxn, SetAclTxn, SetDataTxn, Txn, TxnDigest, TxnHeader, TxnRecord,
 };
-use crate::session::SessionTracker;
-use crate::time::Now;
-use crate::tree::{DataTree, EphemeralKind, SequenceCounter, TTL_MS_MAX, digest};
+use zkd_proto::time::Now;
 
 use self::close_session::PendingCloses;
 use self::operation::{CreateMode, CreateOp, Operation, SetDataOp};
@@ -50,6 +45,10 @@ pub(super) use self::operation::{MultiPart, auth_entry_count, split_multi};
 use self::outstanding_changes::{OutstandingChanges, PendingNodeState};
 use self::sequence::OverflowSequences;
 use super::{Origin, Request};
+use crate::auth::AuthConfig;
+use crate::quorum::ReconfigRules;
+use crate::session::SessionTracker;
+use crate::tree::{DataTree, EphemeralKind, SequenceCounter, TTL_MS_MAX, digest};
 
 /// Configuration for validating writes.
 #[derive(Clone, Debug, PartialEq, Eq)]

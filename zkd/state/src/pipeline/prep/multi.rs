@@ -6,13 +6,12 @@
 //! The earlier ones keep their type in the transaction (docs/reference/protocol.md, "Multi").
 
 use bytes::Bytes;
-
-use crate::error::ErrorCode;
-use crate::jute::{DecodeError, Reader, Record, Writer};
-use crate::planted::{self, Planted};
-use crate::record::opcode::OpCode;
-use crate::record::proto::MultiHeader;
-use crate::record::txn::{ErrorTxn, MultiOp, MultiTxn, Txn};
+use zkd_proto::error::ErrorCode;
+use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::MultiHeader;
+use zkd_proto::record::txn::{ErrorTxn, MultiOp, MultiTxn, Txn};
 
 use super::keeper::{MultiPosition, RecursiveDeletes};
 use super::operation::Operation;

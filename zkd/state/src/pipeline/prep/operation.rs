@@ -3,12 +3,11 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-
-use crate::jute::{DecodeError, Reader, Record};
-use crate::record::data::{Acl, Stat};
-use crate::record::keeper::KeeperOp;
-use crate::record::opcode::OpCode;
-use crate::record::proto::{CreateRequest, CreateTtlRequest, MultiHeader, PathVersionRequest};
+use zkd_proto::jute::{DecodeError, Reader, Record};
+use zkd_proto::record::data::{Acl, Stat};
+use zkd_proto::record::keeper::KeeperOp;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{CreateRequest, CreateTtlRequest, MultiHeader, PathVersionRequest};
 
 /// Write operation on one znode.
 #[derive(Debug)]
@@ -469,13 +468,13 @@ fn skip_acl(from: &mut Reader<'_>) -> Result<bool, DecodeError> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use zkd_proto::jute::Writer;
+    use zkd_proto::prng::Prng;
+    use zkd_proto::record::data::Id;
+    use zkd_proto::record::proto::{OptPathRequest, ReconfigRequest};
 
     use super::*;
-    use crate::jute::Writer;
     use crate::pipeline::prep::multi;
-    use crate::prng::Prng;
-    use crate::record::data::Id;
-    use crate::record::proto::{OptPathRequest, ReconfigRequest};
 
     const OPS: [OpCode; 13] = [
         OpCode::Create,

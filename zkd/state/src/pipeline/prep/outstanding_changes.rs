@@ -20,11 +20,11 @@ use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock};
 
 use hashbrown::HashMap;
+use zkd_proto::ids::{SessionId, Zxid};
+use zkd_proto::record::data::{Acl, StatPersisted};
 
 use self::path_map::PathMap;
 use crate::auth::ParsedAcl;
-use crate::ids::{SessionId, Zxid};
-use crate::record::data::{Acl, StatPersisted};
 use crate::tree::{DataTree, EphemeralKind, digest};
 
 /// State of one znode after the outstanding changes.

@@ -5,7 +5,8 @@
 //! `enforceQuota`. As in Apache ZooKeeper, the usage is that of the committed tree, so the
 //! operations of one multi do not add up.
 
-use crate::path;
+use zkd_proto::path;
+
 use crate::tree::DataTree;
 
 const LIMITS_NODE_SUFFIX: &str = "/zookeeper_limits";

@@ -4,21 +4,20 @@
 //! `pRequest2Txn`, case `reconfig`.
 
 use bytes::Bytes;
-use zkd_proto::log;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::Record;
+use zkd_proto::record::data::perms;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::ReconfigRequest;
+use zkd_proto::record::txn::{ErrorTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::time::Now;
+use zkd_proto::{log, path};
 
 use super::{MALFORMED, Prep, RequestContext};
-use crate::error::ErrorCode;
-use crate::ids::Zxid;
-use crate::jute::Record;
-use crate::path;
 use crate::pipeline::Request;
 use crate::quorum::{ReconfigError, ReconfigRules, View};
-use crate::record::data::perms;
-use crate::record::opcode::OpCode;
-use crate::record::proto::ReconfigRequest;
-use crate::record::txn::{ErrorTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
 use crate::session::SessionTracker;
-use crate::time::Now;
 use crate::tree::DataTree;
 
 impl Prep {

@@ -12,11 +12,11 @@
 //! name is a minus sign or part of the prefix.
 
 use hashbrown::HashMap;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::SessionId;
 use zkd_proto::log;
 
 use super::operation::CreateMode;
-use crate::error::ErrorCode;
-use crate::ids::SessionId;
 use crate::tree::{DataTree, NodeRef, SequenceCounter};
 
 /// Highest sequence number that the stored cversion can represent.

@@ -1,17 +1,18 @@
 //! Tests of the state that [`Prep`] carries from one request to the next.
 
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{ConnId, SessionId, Xid, Zxid};
+use zkd_proto::jute::Record;
+use zkd_proto::record::data::{Acl, Id, perms};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{CreateRequest, SetAclRequest, SetDataRequest};
+use zkd_proto::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::time::Now;
+
 use super::{Prep, PrepOptions, TOO_LONG, TXN_FIXED_BYTES_MAX};
 use crate::auth;
-use crate::error::ErrorCode;
-use crate::ids::{ConnId, SessionId, Xid, Zxid};
-use crate::jute::Record;
 use crate::pipeline::{Origin, Request};
-use crate::record::data::{Acl, Id, perms};
-use crate::record::opcode::OpCode;
-use crate::record::proto::{CreateRequest, SetAclRequest, SetDataRequest};
-use crate::record::txn::{CreateTxn, Txn, TxnHeader, TxnRecord};
 use crate::session::SessionTracker;
-use crate::time::Now;
 use crate::tree::DataTree;
 
 /// Leader with one session, whose transactions all stay outstanding.

@@ -5,21 +5,21 @@
 //! response is sent in request order.
 
 use bytes::{Bytes, BytesMut};
+use zkd_config::config::Scheme;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::jute::{Reader, Record, Writer};
 use zkd_proto::log;
+use zkd_proto::record::data::Id;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{AuthPacket, SaslToken};
 
 use super::FrameProcessor;
 use crate::auth;
 use crate::auth::sasl::{SaslError, SaslStep};
-use crate::config::Scheme;
-use crate::error::ErrorCode;
-use crate::ids::{Xid, Zxid};
-use crate::jute::{Reader, Record, Writer};
 use crate::pipeline::admission::budget::{Account, charged_request_bytes};
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, PreparedResponse};
 use crate::pipeline::{CloseReason, ReadInterest};
-use crate::record::data::Id;
-use crate::record::opcode::OpCode;
-use crate::record::proto::{AuthPacket, SaslToken};
 
 impl FrameProcessor<'_, '_> {
     /// Handles an `auth` packet. The new identities apply from the next frame on.

@@ -6,12 +6,15 @@
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::Xid;
+use zkd_proto::jute::{Reader, Record};
 use zkd_proto::log;
+use zkd_proto::record::keeper::{self, KeeperOp};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::RequestHeader;
 
 use super::{FrameProcessor, HEADER_LEN, take_frame_body};
-use crate::error::ErrorCode;
-use crate::ids::Xid;
-use crate::jute::{Reader, Record};
 use crate::pipeline::admission::budget::ALLOWANCE_BYTES;
 use crate::pipeline::connection::state::{
     ConnectionState, PendingRequest, PreparedResponse, SessionScope,
@@ -21,9 +24,6 @@ use crate::pipeline::keeper::{KeeperExtensions, KeeperSupport};
 use crate::pipeline::prep::{MultiPart, split_multi};
 use crate::pipeline::read::keeper::KeeperRead;
 use crate::pipeline::reply;
-use crate::record::keeper::{self, KeeperOp};
-use crate::record::opcode::OpCode;
-use crate::record::proto::RequestHeader;
 
 /// How a server with the extensions handles a request.
 enum Route {

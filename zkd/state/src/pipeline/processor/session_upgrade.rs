@@ -4,14 +4,14 @@
 //! they would never be deleted. Counterpart: `QuorumZooKeeperServer.checkUpgradeSession`.
 
 use bytes::Bytes;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::Xid;
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::opcode::OpCode;
 
 use super::FrameProcessor;
-use crate::error::ErrorCode;
-use crate::ids::Xid;
 use crate::pipeline::connection::state::{ConnectionState, PreparedResponse, SessionScope};
 use crate::pipeline::{DriverSubmission, Prep, reply};
-use crate::planted::{self, Planted};
-use crate::record::opcode::OpCode;
 
 impl FrameProcessor<'_, '_> {
     /// Returns true if a write of a local session may go to the leader.

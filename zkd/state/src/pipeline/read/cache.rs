@@ -3,14 +3,15 @@
 //! Only the value is shared. Each read still checks its ACL, sets its watch and writes its own
 //! header and `Stat`. An entry is validated when it is read, so writes do not touch the cache.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use hashbrown::HashMap;
 use parking_lot::RwLock;
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::Writer;
 
-use crate::ids::Zxid;
-use crate::jute::Writer;
 use crate::pipeline::admission::budget::{Account, ClientBudget};
 use crate::pipeline::output::{SharedPart, grow_gradually};
 use crate::tree::NodeRef;
@@ -176,7 +177,7 @@ mod tests {
     fn read(cache: &ResponseCache, path: &str, version: i64) -> usize {
         let mut tree = DataTree::new();
         tree.set_config_node(&[0; PART_BYTES], version, 0);
-        let node = tree.node(crate::path::CONFIG).unwrap();
+        let node = tree.node(zkd_proto::path::CONFIG).unwrap();
         cache.encode(PartKind::Data, path, node);
         cache.budget.total() / PART_BYTES
     }
@@ -199,7 +200,7 @@ mod tests {
             cache.encode(
                 PartKind::Data,
                 "/a",
-                tree.node(crate::path::CONFIG).unwrap(),
+                tree.node(zkd_proto::path::CONFIG).unwrap(),
             );
             assert_eq!(cache.budget.total(), retained);
         }

@@ -6,23 +6,23 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{SessionId, Xid};
+use zkd_proto::jute::{Reader, Record, Writer};
 use zkd_proto::log;
+use zkd_proto::record::data::perms;
+use zkd_proto::record::keeper::{self, KeeperOp};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::MultiHeader;
+use zkd_proto::time::Instant;
+use zkd_proto::watch::WatchMode;
 
 use super::{ReadContext, ReadError, ReadRequest};
 use crate::auth::Ids;
-use crate::error::ErrorCode;
-use crate::ids::{SessionId, Xid};
-use crate::jute::{Reader, Record, Writer};
 use crate::pipeline::keeper::RESPONSE_BYTES_CEILING;
 use crate::pipeline::output::Output;
 use crate::pipeline::reply::{self, OpenReplyFrame};
-use crate::record::data::perms;
-use crate::record::keeper::{self, KeeperOp};
-use crate::record::opcode::OpCode;
-use crate::record::proto::MultiHeader;
-use crate::time::Instant;
 use crate::tree::{DataTree, NodeRef};
-use crate::watch::WatchMode;
 
 /// A request may examine one child for this many bytes of its response limit. The response's size
 /// does not bound their number, because a filter or an ACL can leave them out.

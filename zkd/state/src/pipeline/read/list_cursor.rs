@@ -2,11 +2,12 @@
 //!
 //! Such a list is often what has filled the server, and the operator needs it to delete the children.
 
+use zkd_proto::jute::{Reader, Writer};
+
 use super::ReadContext;
 use super::cache::{PartKind, PartVersion, version_of};
 use super::size::PREFIX_LEN;
 use crate::auth::Ids;
-use crate::jute::{Reader, Writer};
 
 /// Position in one version of a list of children.
 pub(in crate::pipeline) struct ListCursor {

@@ -8,16 +8,16 @@ use std::borrow::Cow;
 use std::cell::Cell;
 
 use hashbrown::HashSet;
+use zkd_proto::ids::SessionId;
+use zkd_proto::jute::Reader;
+use zkd_proto::record::keeper::KeeperOp;
+use zkd_proto::record::opcode::OpCode;
 
 use super::cache::PartKind;
 use super::keeper::split_multi_read;
 use super::{ReadContext, ReadError};
-use crate::ids::SessionId;
-use crate::jute::Reader;
 use crate::pipeline::admission::budget::{ALLOWANCE_BYTES, Account, SMALL_BYTES, TURN_BYTES};
 use crate::pipeline::output::OUTPUT_PAUSE_BYTES;
-use crate::record::keeper::KeeperOp;
-use crate::record::opcode::OpCode;
 use crate::tree::{DataTree, NodeRef};
 
 /// Size in bytes of an encoded `Stat`.

@@ -2,11 +2,12 @@
 
 use std::net::SocketAddr;
 
+use zkd_proto::prng::Prng;
+use zkd_proto::time::Instant;
+
 use super::ZkServer;
 use crate::metrics::activity::{ActivitySnapshot, Counts, OpenConnection, Requester, Sample};
 use crate::pipeline::ServerCnxn;
-use crate::prng::Prng;
-use crate::time::Instant;
 
 /// Maximum number of watches whose paths a snapshot has.
 const WATCH_SAMPLES_MAX: u64 = 1024;

@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use parking_lot::MutexGuard;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{ConnId, ServerId, SessionId, Zxid};
 use zkd_proto::log;
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{Txn, TxnRecord};
+use zkd_proto::time::Instant;
 
 use super::events::{EventBlock, may_receive_event};
 use super::fan_out::EventFanOut;
 use super::{ConnectionRegistry, ZkServer};
 use crate::auth::ParsedAcl;
-use crate::error::ErrorCode;
-use crate::event::ServerState;
-use crate::ids::{ConnId, ServerId, SessionId, Zxid};
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, SessionScope};
 use crate::pipeline::stats::BatchStats;
 use crate::pipeline::{CloseReason, ServerCnxn, audit, session_move};
-use crate::planted::{self, Planted};
-use crate::record::opcode::OpCode;
-use crate::record::txn::{Txn, TxnRecord};
-use crate::time::Instant;
 use crate::tree::{DataTree, EventKind, TriggerSink, TxnResult, digest};
 
 /// State of one call of [`ZkServer::apply`].

@@ -3,9 +3,10 @@
 //! The leader uses that list to let the sessions read sooner on their next servers
 //! (`peer::early_reads`). Omitting a session is always safe.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{ConnId, Epoch, SessionId};
+
 use super::ZkServer;
-use crate::event::ServerState;
-use crate::ids::{ConnId, Epoch, SessionId};
 use crate::pipeline::ServerCnxn;
 
 /// Sessions whose newest connection, according to this server's history, has closed here.

@@ -6,12 +6,13 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::data::{Id, perms};
+
 use crate::auth::{AuthConfig, ParsedAcl};
-use crate::ids::Zxid;
 use crate::pipeline::admission::budget::{ALLOWANCE_BYTES, Account, ClientBudget, SMALL_BYTES};
 use crate::pipeline::output::{Output, SharedPart};
 use crate::pipeline::reply;
-use crate::record::data::{Id, perms};
 use crate::tree::EventKind;
 
 /// Returns true if a watcher with `ids` gets the events of a znode with `acl`.

@@ -3,13 +3,14 @@
 //! `peer` decides when a failover begins and ends. `ConnectionState` implements its effect on each
 //! connection.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::Zxid;
+use zkd_proto::time::Instant;
+
 use super::{ConnectionRegistry, ServingMode, ZkServer};
-use crate::event::ServerState;
-use crate::ids::Zxid;
 use crate::pipeline::CloseReason;
 use crate::pipeline::connection::state::ConnectionState;
 use crate::pipeline::keeper::KeeperSupport;
-use crate::time::Instant;
 
 impl ZkServer {
     /// Stops accepting sessions. Existing connections stay open until

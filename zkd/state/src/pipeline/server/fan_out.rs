@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
+use zkd_proto::ids::{ConnId, Zxid};
+use zkd_proto::record::data::perms;
 
 use super::events::{EventBlock, may_receive_event};
 use crate::auth::{AuthConfig, Ids, ParsedAcl};
-use crate::ids::{ConnId, Zxid};
 use crate::pipeline::connection::state::ConnectionState;
 use crate::pipeline::output::REFERENCE_BYTES;
 use crate::pipeline::{ServerCnxn, reply};
-use crate::record::data::perms;
 use crate::tree::EventKind;
 
 /// The events of one transaction, and the connections whose watches they have fired.

@@ -1,14 +1,15 @@
 //! Handles a connection's connect request: creates, resumes or rejects a session. Counterpart:
 //! `ZooKeeperServer.processConnectRequest`.
 
+use zkd_proto::ids::SessionId;
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::proto::ConnectRequest;
+use zkd_proto::time::{Instant, Now};
+
 use super::{ServingMode, ZkServer};
 use crate::auth;
-use crate::ids::SessionId;
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState, SessionScope};
 use crate::pipeline::{CloseReason, DriverSubmission, ReadInterest, ServerCnxn};
-use crate::planted::{self, Planted};
-use crate::record::proto::ConnectRequest;
-use crate::time::{Instant, Now};
 
 impl ZkServer {
     /// Handles a connect request (docs/reference/protocol.md, "Handshake").

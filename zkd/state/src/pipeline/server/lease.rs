@@ -1,11 +1,12 @@
 //! Closes the connections whose session lease has ended ([`crate::session::Leases`]).
 
+use zkd_proto::ids::SessionId;
+use zkd_proto::time::Instant;
+
 use super::ZkServer;
-use crate::ids::SessionId;
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState};
 use crate::pipeline::{CloseReason, ServerCnxn};
 use crate::session::Leases;
-use crate::time::Instant;
 
 /// Summary of the leases that remain after [`ZkServer::close_lease_expired`].
 #[derive(Clone, Copy, Debug)]

@@ -10,14 +10,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use zkd_proto::error::ErrorCode;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::xid;
+use zkd_proto::time::Instant;
+
 use super::ZkServer;
-use crate::error::ErrorCode;
 use crate::pipeline::admission::budget::{Account, ClientBudget};
 use crate::pipeline::connection::state::{ConnectionPhase, PreparedResponse};
 use crate::pipeline::{CloseReason, ServerCnxn, keeper};
-use crate::record::opcode::OpCode;
-use crate::record::proto::xid;
-use crate::time::Instant;
 
 impl ZkServer {
     /// Sets the budget for the buffers of all connections, and the quota for their watches.

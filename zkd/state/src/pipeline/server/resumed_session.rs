@@ -4,11 +4,12 @@
 //! migration. Every reader of an ephemeral znode learns that id. Invariant: resuming a session gives
 //! a client no way to remove an ephemeral znode that it may not delete.
 
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::SessionId;
+use zkd_proto::record::data::{Id, perms};
+
 use super::ZkServer;
-use crate::event::ServerState;
-use crate::ids::SessionId;
 use crate::pipeline::ServerCnxn;
-use crate::record::data::{Id, perms};
 use crate::tree::DataTree;
 
 impl ZkServer {

@@ -6,12 +6,12 @@ mod harness;
 mod reads;
 mod sessions;
 
+use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::{CreateSessionTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
+
 use self::harness::{TestServer, create, frame, path_watch};
 use super::*;
-use crate::ids::Xid;
-use crate::ids::Zxid;
-use crate::record::opcode::OpCode;
-use crate::record::txn::{CreateSessionTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 use crate::tree::digest;
 
 struct NoopWaker;
@@ -180,7 +180,10 @@ fn config_node_keeps_its_mtime_only_for_the_same_dynamic_configuration() {
         server.start_serving(ServerState::Following);
         assert_eq!(config(&server), (text.as_bytes().to_vec(), -1, version));
         let tree = server.tree().read();
-        assert_eq!(tree.node(crate::path::CONFIG).unwrap().stat().mtime, mtime);
+        assert_eq!(
+            tree.node(zkd_proto::path::CONFIG).unwrap().stat().mtime,
+            mtime
+        );
     }
 }
 

@@ -62,8 +62,9 @@ impl Arena {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::record::data::StatPersisted;
+
     use super::*;
-    use crate::record::data::StatPersisted;
 
     #[test]
     fn any_bytes_are_accepted_as_a_path() {

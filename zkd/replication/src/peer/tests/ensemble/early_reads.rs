@@ -1,9 +1,10 @@
 //! Tests of when a resumed session may read, while stalled disks keep its move from committing.
 
+use zkd_proto::record::data::Stat;
+use zkd_proto::record::proto::{PathWatchRequest, ReplyHeader};
+use zkd_state::pipeline::DetachedSessions;
+
 use super::*;
-use crate::pipeline::DetachedSessions;
-use crate::record::data::Stat;
-use crate::record::proto::{PathWatchRequest, ReplyHeader};
 
 const SESSION_MS: i32 = 60_000;
 const READ_XID: i32 = 99;

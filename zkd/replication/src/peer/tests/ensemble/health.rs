@@ -1,7 +1,8 @@
 //! Tests of partial failures: how they are reported, and when they end or prevent a leadership.
 
+use zkd_state::metrics::Problem;
+
 use super::*;
-use crate::metrics::Problem;
 
 impl Ensemble {
     pub(super) fn with_five_voters() -> Self {

@@ -1,9 +1,10 @@
 //! Tests of role changes: election, leader transfer, reconfiguration, the oracle and restore.
 
+use zkd_proto::record::proto::ReconfigRequest;
+use zkd_state::quorum::ReconfigRules;
+
 use super::*;
 use crate::peer::looking::NextRole;
-use crate::quorum::ReconfigRules;
-use crate::record::proto::ReconfigRequest;
 use crate::storage::RecoveredData;
 use crate::zab::learner::LearnerKind;
 

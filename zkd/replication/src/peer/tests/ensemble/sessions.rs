@@ -1,8 +1,9 @@
 //! Tests of session expiry, leases, and connections that are held during a failover.
 
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::proto::CreateRequest;
+
 use super::*;
-use crate::record::data::Acl;
-use crate::record::proto::CreateRequest;
 
 impl Ensemble {
     fn ping(&mut self, client: &TestClient) {

@@ -2,10 +2,11 @@
 
 use std::task::Poll;
 
+use zkd_proto::record::proto::ReconfigRequest;
+use zkd_state::quorum::ReconfigRules;
+
 use super::*;
 use crate::peer::TransferError;
-use crate::quorum::ReconfigRules;
-use crate::record::proto::ReconfigRequest;
 
 const REQUEST_TIMEOUT_MS: u32 = 5000;
 

@@ -198,7 +198,7 @@ fn commits_show_that_the_leader_is_alive_and_pings_do_not() {
             follower.receive(bare(packet::PING));
             if commits {
                 let zxid = Zxid::new(EPOCH, counter);
-                let txn = crate::pipeline::session_move::session_move_txn(
+                let txn = zkd_state::pipeline::session_move::session_move_txn(
                     SessionId(9),
                     ServerId(2),
                     zxid,

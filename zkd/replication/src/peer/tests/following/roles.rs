@@ -1,8 +1,9 @@
 //! Tests of the timers of the LOOKING role, and of role changes in elections and reconfigurations.
 
+use zkd_proto::event::ServerState::{Following, Leading, Looking};
+use zkd_state::metrics::Problem;
+
 use super::*;
-use crate::event::ServerState::{Following, Leading, Looking};
-use crate::metrics::Problem;
 
 impl Follower {
     fn win_election(&mut self) {

@@ -1,12 +1,13 @@
 //! Tests of how the leader's features determine what a follower does for its clients.
 
+use zkd_proto::jute::Writer;
+use zkd_proto::record::keeper::KeeperOp;
+use zkd_state::session::TouchCell;
+
 use super::*;
-use crate::jute::Writer;
 use crate::peer::Role;
 use crate::peer::failover::SESSION_MOVES_PROBE_ID;
 use crate::peer::lease::SESSIONS_PER_PACKET;
-use crate::record::keeper::KeeperOp;
-use crate::session::TouchCell;
 
 #[test]
 fn connections_are_held_only_if_the_leader_granted_leases_and_recorded_moves() {

@@ -1,8 +1,9 @@
 //! Tests of when a SNAP may replace a follower's data tree.
 
+use zkd_proto::record::txn::CreateTxn;
+use zkd_state::data_state::{ClientWrites, DataReason, ProtectedData};
+
 use super::*;
-use crate::data_state::{ClientWrites, DataReason, ProtectedData};
-use crate::record::txn::CreateTxn;
 
 /// Returns a tree with the znode `/a`, which was created at `czxid`.
 fn tree(czxid: i64) -> DataTree {

@@ -12,10 +12,11 @@ use std::io::{self, Read};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
+use zkd_proto::jute::DecodeError;
+use zkd_state::tree::{DecodedNodes, LoadProgress, NodeDecoder, SnapshotLoader};
+
 use super::{IO_CHUNK_BYTES, SnapshotReader, StorageError};
-use crate::jute::DecodeError;
 use crate::storage::DiskFile;
-use crate::tree::{DecodedNodes, LoadProgress, NodeDecoder, SnapshotLoader};
 
 /// Number of circulating buffers. With 2, the threads wait for each other; 6 were no faster than 4.
 const BUFFER_COUNT: usize = 4;

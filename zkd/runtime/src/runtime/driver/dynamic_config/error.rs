@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::quorum::ViewError;
+use zkd_state::quorum::ViewError;
 
 /// Reason why the text of a member list or of the state file is unavailable or invalid.
 #[derive(Debug, thiserror::Error)]

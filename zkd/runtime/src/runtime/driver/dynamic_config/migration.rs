@@ -7,10 +7,11 @@
 
 use std::path::PathBuf;
 
+use zkd_config::config::{Config, Membership};
+
 use super::error::MemberListError;
 use super::paths::{in_data_dir, read_list, remove_or_warn, versioned_files, versions_of};
 use super::state_file::StateFile;
-use crate::config::{Config, Membership};
 
 const OWNER_SUFFIX: &str = ".dynamic.owner";
 

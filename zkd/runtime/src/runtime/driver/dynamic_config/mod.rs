@@ -25,20 +25,20 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 
+use zkd_config::config::{Config, Membership};
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{Reader, Record};
 use zkd_proto::log::{info, warn};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::TxnHeader;
+use zkd_replication::storage::{LogReader, ReadOnlyDisk, StorageError};
+use zkd_state::quorum::View;
 
 use self::error::MemberListError;
 use self::paths::{NEXT_SUFFIX, config_path_with_suffix, in_data_dir, read_list};
 use self::state_file::StateFile;
 pub(crate) use self::store::store;
-use crate::config::{Config, Membership};
-use crate::ids::Zxid;
-use crate::jute::{Reader, Record};
-use crate::quorum::View;
-use crate::record::opcode::OpCode;
-use crate::record::txn::TxnHeader;
 use crate::runtime::data_layout::is_volume_of_a_pod;
-use crate::storage::{LogReader, ReadOnlyDisk, StorageError};
 
 /// The member list that a server starts with, and where it came from.
 #[derive(Debug)]

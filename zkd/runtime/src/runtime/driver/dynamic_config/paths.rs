@@ -9,11 +9,11 @@ use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
+use zkd_config::config::{Config, Membership, dynamic_file_version};
 use zkd_proto::log::warn;
+use zkd_state::quorum::View;
 
 use super::error::{ListFileError, MemberListContentError};
-use crate::config::{Config, Membership, dynamic_file_version};
-use crate::quorum::View;
 
 /// Suffix of the file with a pending reconfiguration.
 pub(super) const NEXT_SUFFIX: &str = ".dynamic.next";
@@ -98,7 +98,7 @@ pub(super) fn write_atomically(path: &Path, text: &str, like: Option<&Metadata>)
 }
 
 fn fsync_parent(path: &Path) -> io::Result<()> {
-    crate::storage::disk::fsync_directory(&File::open(directory_of(path))?)
+    zkd_replication::storage::disk::fsync_directory(&File::open(directory_of(path))?)
 }
 
 /// Durably removes a file if it exists. A file that cannot be removed must not stop the server.

@@ -7,11 +7,12 @@
 use std::io;
 use std::path::PathBuf;
 
+use zkd_config::config::{Config, Membership};
+use zkd_replication::database::checked_json;
+
 use super::error::{MemberListContentError, MemberListError};
 use super::paths::{parse_list, read_text, write_atomically};
-use crate::config::{Config, Membership};
 use crate::config_files::stored_list::{STATE_FILE, StateJson};
-use crate::database::checked_json;
 
 /// Maximum number of earlier lists in the file.
 const EARLIER_MAX: usize = 64;

@@ -3,22 +3,21 @@
 //! Invariant: when [`store`] returns, either `zoo.cfg` names the committed list or the state file
 //! overrides `zoo.cfg` with it. A crash before that leaves the previous list and the pending one.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use zkd_config::config::{
+    Config, LearnerType, Membership, ServerSpec, dynamic_file_name, dynamic_text,
+    rewrite_static_config,
+};
 use zkd_proto::log::{info, warn};
+use zkd_replication::storage::StorageError;
 
 use super::paths::{
     BACKUP_SUFFIX, NEXT_SUFFIX, config_path_with_suffix, in_data_dir, read_list, remove_or_warn,
     write_atomically,
 };
 use super::state_file::StateFile;
-use crate::config::{
-    Config, LearnerType, Membership, ServerSpec, dynamic_file_name, dynamic_text,
-    rewrite_static_config,
-};
-use crate::storage::StorageError;
 
 /// Suffix of the dynamic file of a server that is not in the list.
 const NON_MEMBER_SUFFIX: &str = ".dynamic.nonmember";

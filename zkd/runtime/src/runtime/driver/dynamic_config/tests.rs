@@ -3,11 +3,11 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use zkd_config::config::{ConfigError, dynamic_text};
+use zkd_proto::ids::ServerId;
+
 use super::*;
-use crate::config::ConfigError;
-use crate::config::dynamic_text;
 use crate::config_files::stored_list::apply_dynamic_file;
-use crate::ids::ServerId;
 
 const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
 const FOUR: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\n";

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use zkd_config::config::Config;
+use zkd_state::auth::sasl::kerberos::Identity;
 
 use super::super::super::kerberos::names::{self, check_member};
 use super::super::super::kerberos::{GssExchange, HelperResponse, KerberosHelperHandle};
 use super::{IN_PROGRESS, SUCCESS, Stream, denied, receive, send};
-use crate::auth::sasl::kerberos::Identity;
-use crate::config::Config;
 
 /// The hosts of the members, and the names that stand for them in principals.
 #[derive(Debug)]

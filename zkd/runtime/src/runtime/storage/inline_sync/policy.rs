@@ -1,7 +1,7 @@
 //! Decides whether a write is uncontended, so that its fsync can run on the event-loop thread
 //! without delaying other requests.
 
-use crate::zab::{Proposal, Write};
+use zkd_replication::zab::{Proposal, Write};
 
 /// Reads or changes of writer that occur more often than once per this many microseconds count as
 /// contention. Contention is remembered for the same time.
@@ -65,8 +65,9 @@ impl InlineSyncPolicy {
 
 #[cfg(test)]
 mod tests {
+    use zkd_proto::ids::Zxid;
+
     use super::*;
-    use crate::ids::Zxid;
 
     #[test]
     fn reads_and_other_writers_are_contention_but_rare_pings_are_not() {

@@ -1,15 +1,16 @@
 //! Records a connection's completed requests for `zkd top`, the metrics by namespace and the
 //! slow-request log ([`crate::metrics::activity`]).
 
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::Zxid;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::time::Instant;
+
 use super::ConnectionState;
-use crate::error::ErrorCode;
-use crate::ids::Zxid;
 use crate::metrics::Metrics;
 use crate::metrics::activity::{
     Counts, Requester, Sample, SampleTicket, SlowRequest, operations, path_text,
 };
-use crate::record::opcode::OpCode;
-use crate::time::Instant;
 use crate::tree::{TxnResult, TxnResultBody};
 
 /// Size in bytes of a request's length prefix, xid and opcode.

@@ -1,8 +1,9 @@
 //! A connection's packet counts and latencies, for the `cons` command.
 
-use crate::ids::{Xid, Zxid};
+use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::time::Instant;
+
 use crate::pipeline::stats::Latency;
-use crate::time::Instant;
 
 /// Statistics of one connection since it was accepted or since `crst`.
 #[derive(Default)]

@@ -9,16 +9,17 @@
 
 use std::sync::Arc;
 
+use zkd_proto::ids::{ConnId, SessionId};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::TxnHeader;
+use zkd_proto::time::Instant;
+
 use super::queue::{PendingRequest, is_completed_by};
 use super::session::SessionScope;
 use super::{ConnectionPhase, ConnectionState};
-use crate::ids::{ConnId, SessionId};
 use crate::pipeline::output::Output;
 use crate::pipeline::{CloseReason, DriverSubmission, Origin, Request};
-use crate::planted::{self, Planted};
-use crate::record::opcode::OpCode;
-use crate::record::txn::TxnHeader;
-use crate::time::Instant;
 
 /// A connection waits for at most its session timeout divided by this number. Clients ping after
 /// 1/3 of the timeout and disconnect after 2/3, so the wait ends before they would.

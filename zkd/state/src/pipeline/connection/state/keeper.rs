@@ -2,13 +2,14 @@
 
 use std::collections::VecDeque;
 
+use zkd_proto::time::Instant;
+
 use super::ConnectionState;
 use crate::pipeline::CloseReason;
 use crate::pipeline::keeper::write::WriteForm;
 use crate::pipeline::read::ReadContext;
 use crate::pipeline::read::keeper::KeeperRead;
 use crate::pipeline::stats::BatchStats;
-use crate::time::Instant;
 
 /// Which of Keeper's extensions a connection uses.
 #[derive(Default)]

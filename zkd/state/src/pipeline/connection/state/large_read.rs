@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::task::Poll;
 
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::time::Instant;
+
 use super::{ConnectionState, PendingRequest};
 use crate::pipeline::admission::budget::{ALLOWANCE_BYTES, Account, Charge};
 use crate::pipeline::read::ReadContext;
 use crate::pipeline::stats::BatchStats;
 use crate::pipeline::{CloseReason, Waker};
-use crate::record::opcode::OpCode;
-use crate::time::Instant;
 
 impl ConnectionState {
     /// Responds to the first queued request once its memory is reserved. Otherwise the connection

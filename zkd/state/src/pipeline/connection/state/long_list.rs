@@ -3,14 +3,15 @@
 //! The response is in two halves. The first goes ahead of the parts. The second, and everything
 //! after it, stays in the connection's output until the last part has been taken.
 
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::time::Instant;
+
 use super::{ConnectionState, PendingRequest};
 use crate::pipeline::admission::budget::ALLOWANCE_BYTES;
 use crate::pipeline::output::Output;
 use crate::pipeline::read::{ListCursor, ReadContext};
 use crate::pipeline::stats::BatchStats;
 use crate::pipeline::{CloseReason, ReadInterest, reply};
-use crate::record::opcode::OpCode;
-use crate::time::Instant;
 
 /// Size in bytes at which a part is complete. It fits into the allowance, and needs no reservation.
 const PART_BYTES: usize = ALLOWANCE_BYTES / 2;

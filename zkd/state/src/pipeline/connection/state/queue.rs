@@ -3,15 +3,15 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use zkd_proto::error::ErrorCode;
+use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::txn::TxnHeader;
+use zkd_proto::time::Instant;
 
 use crate::auth::{self, Ids};
-use crate::error::ErrorCode;
-use crate::ids::{Xid, Zxid};
 use crate::pipeline::admission::budget::Charge;
 use crate::pipeline::read::keeper::KeeperRead;
-use crate::record::opcode::OpCode;
-use crate::record::txn::TxnHeader;
-use crate::time::Instant;
 
 /// Queue of a connection's pending requests, with their total size.
 pub(super) struct PendingQueue {

@@ -1,10 +1,11 @@
 //! The session that a connection serves, and the identities of its client.
 
+use zkd_proto::ids::SessionId;
+use zkd_proto::time::Instant;
+
 use crate::auth::Ids;
 use crate::auth::sasl::Exchange;
-use crate::ids::SessionId;
 use crate::pipeline::admission::budget::Charge;
-use crate::time::Instant;
 
 /// Whether a session is global or local.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

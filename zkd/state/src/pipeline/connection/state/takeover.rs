@@ -4,13 +4,14 @@
 //! leader can release them sooner by naming the last of those writes. Only the reads are released:
 //! the connection still matches no transaction to a request, and does not outlast its leader.
 
+use zkd_proto::ids::{ConnId, Zxid};
+use zkd_proto::planted::{self, Planted};
+use zkd_proto::time::Instant;
+
 use super::{ConnectionPhase, ConnectionState, PendingRequest};
-use crate::ids::{ConnId, Zxid};
 use crate::pipeline::Request;
 use crate::pipeline::read::ReadContext;
 use crate::pipeline::stats::BatchStats;
-use crate::planted::{self, Planted};
-use crate::time::Instant;
 
 /// State of a connection that is taking over a session.
 #[derive(Default)]

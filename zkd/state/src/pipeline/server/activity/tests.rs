@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use zkd_proto::event::ServerState;
+use zkd_proto::ids::{ConnId, SessionId};
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{CreateRequest, MultiHeader, PathVersionRequest};
+use zkd_proto::time::{Instant, Now};
 
 use super::WATCH_SAMPLES_MAX;
-use crate::event::ServerState;
-use crate::ids::{ConnId, SessionId};
-use crate::jute::{Record, Writer};
 use crate::metrics::activity::{Counts, Sample};
 use crate::pipeline::{
     Delivery, DriverSubmission, Prep, PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer,
 };
-use crate::record::data::Acl;
-use crate::record::opcode::OpCode;
-use crate::record::proto::{CreateRequest, MultiHeader, PathVersionRequest};
 use crate::session::SessionTracker;
-use crate::time::{Instant, Now};
 
 const COMMIT_MS: u64 = 5;
 

@@ -2,11 +2,11 @@
 //! commits them. `zkd/tests/client_protocol` has the harness for the public interface.
 
 use bytes::BytesMut;
+use zkd_proto::jute::Writer;
+use zkd_proto::record::data::Acl;
 
 use super::*;
-use crate::jute::Writer;
 use crate::pipeline::{DriverSubmission, Origin, Prep, PrepOptions, ReadInterest};
-use crate::record::data::Acl;
 use crate::session::{Owner, SessionTracker};
 
 pub(super) const EPHEMERAL: i32 = 1;

@@ -1,11 +1,12 @@
 //! Tests which reads are costly, and how they share time and memory with other clients.
 
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::keeper::KeeperOp;
+
 use super::harness::*;
 use super::*;
 use crate::pipeline::ReadInterest;
 use crate::pipeline::admission::budget::TURN_BYTES;
-use crate::record::data::Acl;
-use crate::record::keeper::KeeperOp;
 
 /// Number of children, ACL entries or operations that make a read costly.
 const MANY: usize = 5000;
@@ -136,7 +137,7 @@ fn multi_read_is_limited_by_its_memory_and_not_by_its_length() {
 #[test]
 fn replaced_tree_does_not_serve_values_cached_under_the_same_zxid() {
     let mut s = TestServer::new();
-    let read = path_watch(crate::path::CONFIG, false);
+    let read = path_watch(zkd_proto::path::CONFIG, false);
     for data in [[1; 20_000], [2; 20_000]] {
         let mut tree = DataTree::new();
         tree.set_config_node(&data, 7, 0);

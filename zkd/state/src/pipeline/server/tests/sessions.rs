@@ -1,11 +1,12 @@
 //! Tests when a connection loses its session: leases, session moves and leader changes.
 
+use zkd_proto::ids::ServerId;
+use zkd_proto::record::keeper::{FEATURE_FLAGS, KeeperOp};
+
 use super::harness::*;
 use super::*;
-use crate::ids::ServerId;
 use crate::pipeline::session_move::session_move_txn;
 use crate::pipeline::{DriverSubmission, ReadInterest};
-use crate::record::keeper::{FEATURE_FLAGS, KeeperOp};
 
 const THIS_SERVER: ServerId = ServerId(1);
 const OTHER_SERVER: ServerId = ServerId(2);
