@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use zkd_config::config::{Config, ConfigError, ConfigWarning};
+use zkd_config::{Config, ConfigError, ConfigWarning};
 
 fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/config")

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use zkd::event::ServerState::{Following, Leading, Looking};
-use zkd_sim::sim::ScriptedEnsemble;
+use zkd_sim::ScriptedEnsemble;
 
 /// Compares the run's transcript with the stored one.
 fn assert_transcript(name: &str, sim: ScriptedEnsemble) {

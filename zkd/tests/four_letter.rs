@@ -10,7 +10,7 @@ use std::path::Path;
 use zkd::event::SyncMode;
 use zkd::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
 use zkd::record::opcode::OpCode;
-use zkd_config::config::{Config, FourLetterWord, Whitelist};
+use zkd_config::{Config, FourLetterWord, Whitelist};
 use zkd_runtime::status::{
     ConnectionStatus, LatencyStatus, LeaderStatus, LearnerConnection, PeerStatus, ServerMode,
     ServingStatus, SessionConnection, SessionStatus, SideEffect, Status, StatusQuery, WatchStatus,

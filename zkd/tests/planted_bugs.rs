@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Instant;
 
 use zkd_proto::planted::{self, Planted};
-use zkd_sim::sim::{Mutation, Plan, World};
+use zkd_sim::{Mutation, Plan, World};
 
 /// Location of a planted bug.
 #[derive(Clone, Copy)]

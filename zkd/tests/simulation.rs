@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use zkd_sim::sim::{Coverage, Mutation, Outcome, Plan, Violation, World};
+use zkd_sim::{Coverage, Mutation, Outcome, Plan, Violation, World};
 
 /// Seeds that run by default.
 const DEFAULT_SEEDS: std::ops::Range<u64> = 0..200;

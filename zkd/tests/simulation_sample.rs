@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use zkd_sim::sim::{Plan, World};
+use zkd_sim::{Plan, World};
 
 const SEEDS: Range<u64> = 0..8;
 

@@ -16,7 +16,7 @@ const CRATES: [(&str, &str); 15] = [
         "zkd/proto",
         "log ids time prng path error event planted password limits jute record sasl watch client golden",
     ),
-    ("zkd/config", "config"),
+    ("zkd/config", "*"),
     (
         "zkd/state",
         "quorum auth session tree data_state metrics pipeline",
@@ -25,8 +25,9 @@ const CRATES: [(&str, &str); 15] = [
         "zkd/replication",
         "election zab storage peer identity database",
     ),
-    ("zkd/runtime", "status config_files runtime"),
-    ("zkd/sim", "sim"),
+    ("zkd/runtime", "config_files data_layout logging status os event_log resolver kerberos tls net election_port \
+         error inbox status_source storage admin client_port quorum_port driver kubernetes bootstrap"),
+    ("zkd/sim", "*"),
     ("zkd", "command cli main"),
     (
         "zklab/base",
@@ -62,8 +63,8 @@ const FORBIDDEN_IMPORTS: [(&str, &[&str]); 2] = [
 
 /// APIs that do I/O or are otherwise nondeterministic, each with what to use instead.
 const IO_APIS: [(&str, &str); 13] = [
-    ("std::time", "take crate::time::Now as an argument"),
-    ("SystemTime", "take crate::time::Now as an argument"),
+    ("std::time", "take zkd_proto::time::Now as an argument"),
+    ("SystemTime", "take zkd_proto::time::Now as an argument"),
     ("std::env", "take the value as an argument"),
     ("std::fs", "go through storage::Disk"),
     ("std::process", "return an error that stops the server"),
@@ -78,7 +79,7 @@ const IO_APIS: [(&str, &str); 13] = [
 ];
 
 /// The only module of the protocol that may access the file system.
-const DISK_MODULE: [&str; 2] = ["storage/disk.rs", "storage/disk/"];
+const DISK_MODULE: &str = "storage/disk/";
 
 /// The only file of the protocol that may use a second thread. `std::thread::scope` ensures
 /// that the thread ends before the function that spawned it returns.
@@ -92,7 +93,7 @@ const SLAB_FILE: &str = "tree/slab.rs";
 
 /// Modules whose children must not import each other in a cycle, each with its source directory.
 const ACYCLIC_MODULES: [(&str, &str); 5] = [
-    ("zkd/runtime/src", "runtime"),
+    ("zkd/replication/src", "storage"),
     ("zkd/state/src", "pipeline"),
     ("zklab/ensemble/src", "cluster"),
     ("zklab/ensemble/src", "disk"),
@@ -119,7 +120,7 @@ const RETIRED_WORD_EXCEPTIONS: [(&str, &str); 3] = [
     // A released value in events, for a vote that names no server.
     ("zklab/base/src/event/mod.rs", "nobody"),
     // The Unix user.
-    ("zkd/replication/src/storage/disk.rs", "nobody"),
+    ("zkd/replication/src/storage/disk/mod.rs", "nobody"),
 ];
 
 /// A Rust source file.
@@ -459,7 +460,11 @@ fn misplaced_imports(source: &SourceFile, order: &str) -> Vec<String> {
                  argument, or move the shared code to an earlier module"
             ));
         }
-        let forbidden = FORBIDDEN_IMPORTS.iter().find(|(name, _)| *name == module);
+    }
+    let forbidden = FORBIDDEN_IMPORTS.iter().find(|(name, _)| *name == module);
+    let roots = ["crate::", "zkd_proto::", "zkd_state::"].into_iter();
+    for (number, path) in roots.flat_map(|root| paths_starting_with(source, root)) {
+        let import = &path[1];
         if forbidden.is_some_and(|(_, names)| names.contains(&import.as_str())) {
             violations.push(format!(
                 "{name}:{number}: {module} must not import {import}: it treats a transaction as \
@@ -482,7 +487,7 @@ fn order_check_rejects_later_and_forbidden_modules() {
     let count = |path, text| misplaced_imports(&example_source(path, text), "zab peer").len();
     assert_eq!(count("peer/mod.rs", "use crate::{ids, zab};"), 0);
     assert_eq!(count("zab/mod.rs", "use crate::{ids, peer};"), 1);
-    assert_eq!(count("zab/mod.rs", "use crate::tree;"), 1);
+    assert_eq!(count("zab/mod.rs", "use zkd_state::tree;"), 1);
     assert_eq!(count("zab/leader.rs", "use super::super::peer;"), 1);
     assert_eq!(count("unlisted.rs", ""), 1);
 }
@@ -493,13 +498,13 @@ fn runtime_crate_sources() -> impl Iterator<Item = SourceFile> {
 
 /// Cargo cannot enforce this for the modules that share the runtime's crate.
 #[test]
-fn only_the_runtime_uses_tokio() {
+fn status_and_config_files_do_not_use_tokio() {
     let mut violations = Vec::new();
-    for source in runtime_crate_sources().filter(|source| source.module() != "runtime") {
+    for source in runtime_crate_sources().filter(|it| matches!(it.module(), "status" | "config_files")) {
         for (number, _) in source.code().filter(|(_, line)| line.contains("tokio::")) {
             violations.push(format!(
-                "{}:{number}: only runtime may use tokio: write a state machine without I/O and \
-                 let runtime drive it",
+                "{}:{number}: this module must not use tokio: write a function without I/O, and \
+                 call it from the driver or a port",
                 source.name
             ));
         }
@@ -516,11 +521,7 @@ fn only_drivers_do_io() {
     ];
     let mut violations = Vec::new();
     let mut sources = sources_of(&CRATES[..PROTOCOL_CRATE_COUNT]);
-    sources.retain(|source| {
-        !DISK_MODULE
-            .iter()
-            .any(|path| source.crate_path.starts_with(path))
-    });
+    sources.retain(|source| !source.crate_path.starts_with(DISK_MODULE));
     sources.extend(runtime_crate_sources().filter(|source| source.module() == "status"));
     for source in sources {
         for (number, line) in source.code() {

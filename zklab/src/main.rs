@@ -1,6 +1,6 @@
 //! The zklab binary.
 
 fn main() -> std::process::ExitCode {
-    zkd_runtime::runtime::use_builtin_name_services();
+    zkd_runtime::use_builtin_name_services();
     zklab::command::main()
 }

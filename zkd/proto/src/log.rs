@@ -1,4 +1,4 @@
-//! The macros of `tracing`, with the public module path as the target.
+//! The macros of `tracing`, with a target that does not depend on the split into crates.
 //!
 //! Operators filter the server log by targets such as `zkd::runtime::driver`. The default target
 //! would start with the name of the crate that contains the module, such as `zkd_runtime`.
@@ -8,8 +8,9 @@ pub use tracing;
 
 pub use crate::{log_debug as debug, log_error as error, log_info as info, log_warn as warn};
 
-/// Returns the start and the end of the crate name's suffix, such as `_runtime`, in a module path.
-const fn crate_suffix(module: &[u8]) -> (usize, usize) {
+/// Returns the pieces of the target for a module path. The crate name loses its suffix, except for
+/// `zkd_runtime`, whose modules are below `zkd::runtime`.
+const fn target_pieces(module: &[u8]) -> [&[u8]; 3] {
     let mut start = 0;
     while start < module.len() && !matches!(module[start], b'_' | b':') {
         start += 1;
@@ -18,27 +19,34 @@ const fn crate_suffix(module: &[u8]) -> (usize, usize) {
     while end < module.len() && module[end] != b':' {
         end += 1;
     }
-    (start, end)
+
+    let (name, rest) = module.split_at(end);
+    let kept: &[u8] = match name {
+        b"zkd_runtime" => b"::runtime",
+        _ => b"",
+    };
+    [name.split_at(start).0, kept, rest]
 }
 
 /// Returns the length of the result of [`target_bytes`].
 #[doc(hidden)]
 #[must_use]
 pub const fn target_len(module: &str) -> usize {
-    let (start, end) = crate_suffix(module.as_bytes());
-    module.len() - (end - start)
+    let [program, kept, rest] = target_pieces(module.as_bytes());
+    program.len() + kept.len() + rest.len()
 }
 
-/// Returns the module path without the suffix of the crate name.
+/// Returns the log target for a module path.
 #[doc(hidden)]
 #[must_use]
 pub const fn target_bytes<const LEN: usize>(module: &str) -> [u8; LEN] {
-    let module = module.as_bytes();
-    let (start, end) = crate_suffix(module);
+    let [program, kept, rest] = target_pieces(module.as_bytes());
     let mut target = [0; LEN];
-    let (program, rest) = target.split_at_mut(start);
-    program.copy_from_slice(module.split_at(start).0);
-    rest.copy_from_slice(module.split_at(end).1);
+    let (first, others) = target.split_at_mut(program.len());
+    let (second, third) = others.split_at_mut(kept.len());
+    first.copy_from_slice(program);
+    second.copy_from_slice(kept);
+    third.copy_from_slice(rest);
     target
 }
 
@@ -93,9 +101,9 @@ mod tests {
     #[test]
     fn target_is_the_public_path_of_the_module() {
         assert_eq!(log_target!(), "zkd::log::tests");
-        const NESTED: &str = "zklab_net::net::port_forward";
+        const NESTED: &str = "zkd_runtime::driver::slow_log";
         let target = target_bytes::<{ target_len(NESTED) }>(NESTED);
-        assert_eq!(&target, b"zklab::net::port_forward");
+        assert_eq!(&target, b"zkd::runtime::driver::slow_log");
         assert_eq!(&target_bytes::<15>("zkd::data_state"), b"zkd::data_state");
     }
 }

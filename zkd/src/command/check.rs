@@ -39,11 +39,11 @@ fn check(args: &CheckArgs) -> Result<ExitStatus, CommandError> {
         }
     }
 
-    let report = zkd_runtime::runtime::validate(&parsed.config)?;
+    let report = zkd_runtime::validate(&parsed.config)?;
     for warning in &report.warnings {
         print_stderr(&format!("warning: {warning}"));
     }
-    errors.extend(zkd_runtime::runtime::credential_errors(&parsed.config));
+    errors.extend(zkd_runtime::credential_errors(&parsed.config));
     if !errors.is_empty() {
         return Err(CommandError::invalid(errors.join("\n")));
     }
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn short_listing_has_no_defaults() {
-        let listing = zkd_config::config::Config::default().annotated_effective_text(&[]);
+        let listing = zkd_config::Config::default().annotated_effective_text(&[]);
         assert!(listing.contains("tickTime="));
 
         let short = without_defaults(&listing);

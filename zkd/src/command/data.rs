@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use zkd::error::ExitStatus;
+use zkd_runtime::StoppedData;
 use zkd_runtime::config_files::{self, LoadMode};
-use zkd_runtime::runtime::StoppedData;
 
 use super::data_target::DataTarget;
 use super::{CommandError, print, timeline};

@@ -9,7 +9,7 @@ use std::fs::{self, File, Metadata};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use zkd_config::config::Config;
+use zkd_config::Config;
 use zkd_replication::storage::{Dir, Disk, ReadOnlyDisk, RealDisk, StorageError, log_names};
 use zkd_runtime::config_files::{self, LoadMode};
 
@@ -49,7 +49,7 @@ impl DataDirs {
             logs: config.data_log_dir.clone(),
             config_version: config
                 .reconfig_enabled
-                .then(|| zkd_runtime::runtime::latest_list_version(config)),
+                .then(|| zkd_runtime::latest_list_version(config)),
         }
     }
 

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use zkd_config::config::Config;
+use zkd_config::Config;
 use zkd_replication::storage::backup::{self, SnapshotOnlyDirKind};
 use zkd_replication::storage::{IDENTITY_FILE, RealDisk, log_names, snapshot_names};
 use zkd_runtime::config_files::{self, LoadMode};

@@ -3,8 +3,8 @@
 
 use clap::{Args, ValueEnum};
 use zkd::error::ExitStatus;
-use zkd_config::config::{AuthToLocalRules, JaasRole};
-use zkd_runtime::runtime::{KerberosTask, speak_kerberos};
+use zkd_config::{AuthToLocalRules, JaasRole};
+use zkd_runtime::{KerberosTask, speak_kerberos};
 
 use super::print_stderr;
 

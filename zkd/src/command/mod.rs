@@ -43,9 +43,9 @@ mod znode_text;
 use std::io::{self, ErrorKind, Write};
 
 use zkd::error::ExitStatus;
-use zkd_config::config::ConfigError;
+use zkd_config::ConfigError;
 use zkd_replication::storage::StorageError;
-use zkd_runtime::runtime::ServeError;
+use zkd_runtime::ServeError;
 
 /// Error that ends a command, with its exit status.
 #[derive(Debug)]

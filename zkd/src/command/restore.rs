@@ -16,7 +16,7 @@ use zkd_replication::storage::backup::{self, SnapshotOnlyDirKind};
 use zkd_replication::storage::{
     self, Disk, ReadOnlyDisk, RealDisk, SET_ASIDE_PREFIX, StorageError,
 };
-use zkd_runtime::runtime::StoppedData;
+use zkd_runtime::StoppedData;
 use zkd_state::data_state::has_no_client_changes;
 use zkd_state::tree::DataTree;
 

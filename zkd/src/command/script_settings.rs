@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use zkd::error::ExitStatus;
-use zkd_config::config::Config;
+use zkd_config::Config;
 use zkd_runtime::config_files::{self, LoadMode};
 
 use super::{CommandError, print};
@@ -52,7 +52,7 @@ fn load_config(args: &ScriptSettingsArgs) -> Result<Config, CommandError> {
         return Ok(load(LoadMode::Look)?.config);
     }
     let config = load(LoadMode::Start)?.config;
-    zkd_runtime::runtime::validate(&config)?;
+    zkd_runtime::validate(&config)?;
     Ok(config)
 }
 

@@ -7,12 +7,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use zkd::client::SaslCredentials;
-use zkd_config::config::ClientSettings;
+use zkd_config::ClientSettings;
 use zkd_runtime::config_files::{
     ClientConfigError, ClientOptions, env_var, load_client_jaas, load_client_login,
     load_image_login,
 };
-use zkd_runtime::runtime::{KerberosClient, TlsClient};
+use zkd_runtime::{KerberosClient, TlsClient};
 
 use super::{CommandError, print_stderr};
 

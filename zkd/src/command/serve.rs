@@ -6,11 +6,9 @@ use clap::{Args, ValueEnum};
 use nix::sys::stat::{Mode, umask};
 use zkd::error::ExitStatus;
 use zkd::event::FeedTarget;
-use zkd_config::config::Config;
+use zkd_config::Config;
 use zkd_runtime::config_files::{self, LoadMode};
-use zkd_runtime::runtime::{
-    IgnoredSignals, KubernetesOptions, LoggingGuard, ServeError, ServeOptions,
-};
+use zkd_runtime::{IgnoredSignals, KubernetesOptions, LoggingGuard, ServeError, ServeOptions};
 
 use super::data_dirs::DataDirs;
 use super::print_stderr;
@@ -74,7 +72,7 @@ pub(crate) enum LogFormat {
 
 /// Runs the server. The exit code shows why it stopped.
 pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
-    zkd_runtime::runtime::grow_descriptor_table();
+    zkd_runtime::grow_descriptor_table();
     let signals = IgnoredSignals::block();
 
     // The configuration comes first, because its scripts may set the log level.
@@ -171,14 +169,14 @@ fn start_log(args: &LogArgs, of_script: Option<&str>) -> Result<LoggingGuard, St
 
 fn serve(args: &ServeArgs, config: &Config, options: &ServeOptions) -> Result<(), ServeError> {
     let Some(stateful_set) = args.kubernetes.clone() else {
-        return zkd_runtime::runtime::serve(config, options);
+        return zkd_runtime::serve(config, options);
     };
     let kubernetes = KubernetesOptions {
         stateful_set,
         probe_port: args.probe_port,
         api_proxy: args.kubernetes_proxy.clone(),
     };
-    zkd_runtime::runtime::serve_in_kubernetes(config, options, &kubernetes)
+    zkd_runtime::serve_in_kubernetes(config, options, &kubernetes)
 }
 
 fn parse_object_name(text: &str) -> Result<String, &'static str> {

@@ -11,7 +11,7 @@ use clap::Args;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use zkd::error::ExitStatus;
-use zkd_config::config::Config;
+use zkd_config::Config;
 use zkd_runtime::config_files::{self, LoadMode};
 
 use super::admin_client::{AdminError, call_local};

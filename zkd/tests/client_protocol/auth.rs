@@ -4,7 +4,7 @@ use zkd::jute::Reader;
 use zkd::record::data::{Acl, Id, perms};
 use zkd::record::opcode::OpCode;
 use zkd::record::txn::Txn;
-use zkd_config::config::{Scheme, Schemes, Secret};
+use zkd_config::{Scheme, Schemes, Secret};
 use zkd_state::auth::sasl::kerberos::{self, GssOutcome};
 use zkd_state::auth::sasl::{self, Mechanism, SaslConfig, digest_md5};
 use zkd_state::auth::{AuthConfig, IDENTITIES_MAX, IDENTITY_BYTES_MAX};

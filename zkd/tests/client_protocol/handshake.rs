@@ -3,7 +3,7 @@
 use zkd::event::ServerState;
 use zkd::ids::{ServerId, SessionId, Zxid};
 use zkd::record::opcode::OpCode;
-use zkd_config::config::FourLetterWord;
+use zkd_config::FourLetterWord;
 use zkd_state::auth::session_password;
 use zkd_state::pipeline::{PrepOptions, ReadInterest, ServerOptions};
 

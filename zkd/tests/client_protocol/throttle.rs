@@ -3,7 +3,7 @@
 
 use zkd::ids::SessionId;
 use zkd::record::opcode::OpCode;
-use zkd_config::config::ThrottleConfig;
+use zkd_config::ThrottleConfig;
 use zkd_state::pipeline::{PrepOptions, ServerOptions};
 
 use crate::harness::*;

@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use zkd::jute::Writer;
 use zkd::record::data::{Acl, Id};
 use zkd::record::opcode::OpCode;
-use zkd_config::config::Config;
-use zkd_runtime::runtime::LocalTlsClient;
+use zkd_config::Config;
+use zkd_runtime::LocalTlsClient;
 
 use crate::admin::{HttpResponse, enable_admin, exchange};
 use crate::harness::{ADMIN_PORT, Node, WAIT_TIMEOUT};

@@ -12,8 +12,8 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, version};
-use zkd_config::config::Config;
-use zkd_runtime::runtime::LocalTlsClient;
+use zkd_config::Config;
+use zkd_runtime::LocalTlsClient;
 
 use crate::client::{connect_request, dial, frame, read_to_close};
 use crate::harness::{CLIENT_PORT, Ensemble, Node};

@@ -9,7 +9,7 @@ use tokio::net::TcpSocket;
 use zkd_proto::client::ConnectString;
 use zkd_proto::record::proto::AuthPacket;
 use zkd_runtime::config_files::{ClientConfigError, ClientOptions, env_var, load_client_login};
-use zkd_runtime::runtime::TlsClient;
+use zkd_runtime::TlsClient;
 use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_ensemble::load::{self, ConnectionSettings};
 use zklab_ensemble::node::credentials::parse_identity;

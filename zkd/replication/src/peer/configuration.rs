@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use zkd_config::config::Membership;
+use zkd_config::Membership;
 use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::log;
 use zkd_proto::record::proto::ReconfigRequest;

@@ -45,7 +45,7 @@ pub use quorum_decoder::{LinkDecoder, LinkItem, PacketBatch, SNAPSHOT_SIGNATURE}
 pub use recovered::RecoveredState;
 pub use restore::RestoreState;
 pub use transfer::TransferError;
-use zkd_config::config::ThrottleConfig;
+use zkd_config::ThrottleConfig;
 use zkd_proto::event::{PeerEvent, ServerState};
 use zkd_proto::ids::{Epoch, LinkId, ServerId, SessionId, Zxid};
 use zkd_proto::planted::{self, Planted};

@@ -15,7 +15,7 @@ use std::io;
 
 use zkd_proto::ids::{Epoch, Zxid};
 
-use super::disk::{Dir, Disk, DiskFile, read_full};
+use super::disk::{Dir, Disk, DiskFile, TMP_SUFFIX, read_full};
 use super::floor::{Epochs, Floor};
 use super::{RecoveryNote, StorageError};
 
@@ -25,8 +25,6 @@ pub(super) const ACCEPTED: &str = "acceptedEpoch";
 pub(super) const CURRENT: &str = "currentEpoch";
 /// Name of the file of [`super::restored`].
 pub(super) const RESTORED: &str = "restoredEpoch";
-/// Suffix of a file that is being written.
-pub(super) const TMP_SUFFIX: &str = ".tmp";
 /// Number of bytes that are read of a file. No valid epoch is longer.
 const TEXT_LEN_MAX: usize = 64;
 

@@ -12,9 +12,7 @@ use std::time::Duration;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::signal::SigSet;
 use regex::Regex;
-use zkd_config::config::{
-    ConfigError, ConfigWarning, Script, ShellVariables, SourceLocation, flags_error,
-};
+use zkd_config::{ConfigError, ConfigWarning, Script, ShellVariables, SourceLocation, flags_error};
 
 use super::trust::Account;
 

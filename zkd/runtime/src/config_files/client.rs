@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use zkd_config::config::{ClientSettings, ConfigError, EnvLookup, Secret};
+use zkd_config::{ClientSettings, ConfigError, EnvLookup, Secret};
 use zkd_proto::client::SaslCredentials;
 use zkd_state::auth::sasl::NonceKey;
 

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{setfsgid, setfsuid};
-use zkd_config::config::{ConfigError, EnvLookup, ImageVariables};
+use zkd_config::{ConfigError, EnvLookup, ImageVariables};
 
 use super::running_server::{is_same_file, read_list};
 

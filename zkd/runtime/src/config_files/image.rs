@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use zkd_config::config::{
+use zkd_config::{
     ConfigError, ContainerEnvConfig, EnvLookup, ImageSources, ImageVariables, ParsedConfig,
     Property,
 };

@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use zkd_config::config::{
+use zkd_config::{
     FlagDifference, ParsedConfig, compare_flags, split_jvm_arguments, system_properties,
 };
 

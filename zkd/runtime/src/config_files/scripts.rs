@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use zkd_config::config::{
+use zkd_config::{
     ConfigError, ConfigWarning, DEBIAN_FLAGS_VARIABLE, EnvLookup, FLAG_VARIABLES, LaunchInput,
     Script, ServerLaunch, ShellVariables, SourceLocation, flags_error,
 };

@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use zkd_config::config::{
+use zkd_config::{
     Config, ConfigError, ConfigWarning, Membership, SourceLocation, dynamic_file_name, dynamic_text,
 };
 use zkd_replication::database::checked_json;

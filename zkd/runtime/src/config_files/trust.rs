@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statvfs::{FsFlags, statvfs};
 use nix::unistd::{User, getegid, geteuid};
-use zkd_config::config::ConfigError;
+use zkd_config::ConfigError;
 
 /// Maximum depth of nested symbolic links.
 const LINK_DEPTH_MAX: usize = 16;

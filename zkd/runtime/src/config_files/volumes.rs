@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use zkd_config::config::{Config, ConfigError, ConfigWarning, SourceLocation};
+use zkd_config::{Config, ConfigError, ConfigWarning, SourceLocation};
 use zkd_replication::storage::IDENTITY_FILE;
 
 /// The official image's directories for snapshots and for transaction logs.

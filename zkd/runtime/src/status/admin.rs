@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
-use zkd_config::config::{Config, LearnerType, ServerAddress, bracket_host};
+use zkd_config::{Config, LearnerType, ServerAddress, bracket_host};
 use zkd_state::metrics::Metrics;
 
 use super::monitor::{self, Number};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
 
-use zkd_config::config::{Config, FourLetterWord, LearnerType, bracket_host, canonical_host};
+use zkd_config::{Config, FourLetterWord, LearnerType, bracket_host, canonical_host};
 use zkd_proto::ids::SessionId;
 use zkd_proto::record::opcode::OpCode;
 use zkd_state::metrics::Metrics;

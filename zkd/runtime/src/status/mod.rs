@@ -21,7 +21,7 @@ pub use model::{
     ServerMode, ServingStatus, SessionConnection, SessionStatus, Status, WatchStatus,
 };
 pub use prometheus::PrometheusExporter;
-use zkd_config::config::{Config, FourLetterWord};
+use zkd_config::{Config, FourLetterWord};
 pub use zkd_replication::zab::ZabPhase;
 use zkd_state::metrics::Metrics;
 

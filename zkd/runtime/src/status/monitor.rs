@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::fmt::Write;
 
-use zkd_config::config::MetricsProvider;
+use zkd_config::MetricsProvider;
 use zkd_proto::event::SyncMode;
 use zkd_state::metrics::{
     ALWAYS_EMPTY_SUMMARIES, ALWAYS_ZERO_COUNTERS, Metrics, Percentiles, SummaryValue, Value,

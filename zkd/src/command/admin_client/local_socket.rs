@@ -12,8 +12,8 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixStream};
 
 use nix::sys::socket::{getsockopt, sockopt};
-use zkd_config::config::bracket_host;
-use zkd_runtime::runtime::local_socket_name;
+use zkd_config::bracket_host;
+use zkd_runtime::local_socket_name;
 
 use super::AdminError;
 
@@ -83,7 +83,7 @@ fn connect_path(path: &str) -> io::Result<UnixStream> {
 
 /// Returns the names that the socket of a server with this client port may have on this host.
 fn socket_names((host, port): &(String, u16)) -> Vec<String> {
-    let addresses = zkd_runtime::runtime::look_up(host, *port);
+    let addresses = zkd_runtime::look_up(host, *port);
     // Only an address of this host can be bound. For any other, the wildcard socket belongs to a
     // different server.
     let is_own = |address: &SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream, ToSocketAddrs};
 use std::time::Duration;
 
-use zkd_runtime::runtime::{SecureStream, TlsClient};
+use zkd_runtime::{SecureStream, TlsClient};
 
 /// A plaintext or TLS socket. The session reads from one clone and writes to another.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use zkd::jute::Record;
 use zkd::path::CONFIG;
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::{DataResponse, ReconfigRequest};
-use zkd_config::config::{Membership, bracket_host};
+use zkd_config::{Membership, bracket_host};
 
 use super::error::ShellError;
 use super::grammar::{ConfigArgs, ReconfigArgs};

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use zkd::error::ExitStatus;
-use zkd_config::config::Config;
-use zkd_runtime::runtime::LocalTlsClient;
+use zkd_config::Config;
+use zkd_runtime::LocalTlsClient;
 
 use self::srvr::SrvrResult;
 use self::target::Target;
@@ -171,7 +171,7 @@ fn query_host(
 ) {
     // The receiver is gone if another address has already succeeded.
     let send = |answer| drop(results.send(answer));
-    let found = match zkd_runtime::runtime::look_up(host, port).map_err(io::Error::from) {
+    let found = match zkd_runtime::look_up(host, port).map_err(io::Error::from) {
         Ok(found) => found,
         Err(error) => {
             let name = target::format_address(host, port);

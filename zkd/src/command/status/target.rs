@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use zkd_config::config::{Config, TlsSettings, bracket_host};
+use zkd_config::{Config, TlsSettings, bracket_host};
 use zkd_runtime::config_files::{self, LoadMode};
 
 /// Configuration file that is used when no target is given.
@@ -46,7 +46,7 @@ impl Target {
     }
 
     pub(super) fn from_config(config: &Config) -> Result<Self, String> {
-        zkd_runtime::runtime::set_ipv4_only(config.is_ipv4_only);
+        zkd_runtime::set_ipv4_only(config.is_ipv4_only);
         if let Some((host, port)) = config.client_address() {
             return Ok(Self::new(host.unwrap_or_default(), port));
         }

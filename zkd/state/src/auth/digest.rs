@@ -9,7 +9,7 @@ use md5::Md5;
 use sha1::{Digest, Sha1};
 use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
 use sha3::{Sha3_224, Sha3_256, Sha3_384, Sha3_512};
-use zkd_config::config::DigestAlgorithm;
+use zkd_config::DigestAlgorithm;
 
 /// Returns the identity `user:base64(sha1(user:password))` for `user:password`. As in Apache, text
 /// without a colon is taken as the user name: `blah` becomes `blah:<hash of blah>`.

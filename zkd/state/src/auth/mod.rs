@@ -24,7 +24,7 @@ pub use ip::canonical_address;
 pub use parsed_acl::ParsedAcl;
 pub use x509::certificate_ids;
 pub(crate) use x509::is_proven_by_certificate;
-use zkd_config::config::{Config, DigestAlgorithm, JaasRole, Scheme, Schemes};
+use zkd_config::{Config, DigestAlgorithm, JaasRole, Scheme, Schemes};
 use zkd_proto::error::ErrorCode;
 pub use zkd_proto::password::session_password;
 use zkd_proto::record::data::{Acl, Id, perms};

@@ -5,7 +5,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
-use zkd_config::config::Scheme;
+use zkd_config::Scheme;
 use zkd_proto::record::data::{Acl, Id};
 
 use super::AuthConfig;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
-use zkd_config::config::AdminConfig;
+use zkd_config::AdminConfig;
 use zkd_proto::jute::{DecodeError, Reader, Record};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::MultiHeader;

@@ -52,7 +52,7 @@ pub use output::{OUTPUT_PAUSE_BYTES, Output};
 pub use prep::{Prep, PrepOptions};
 pub use server::{ConnectError, DetachedSessions, ZkServer};
 pub use stats::{ConnectionStats, Latency, ServerStats};
-use zkd_config::config::{FeatureConfig, ThrottleConfig};
+use zkd_config::{FeatureConfig, ThrottleConfig};
 use zkd_proto::ids::{ConnId, ServerId, SessionId, Xid, Zxid};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::txn::TxnRecord;

@@ -22,7 +22,7 @@ pub use coverage::{Coverage, CoverageRule, MissingWitnesses, Responses, VoterFla
 pub use reconfig::{ReconfigError, ReconfigRules};
 pub use roster::Roster;
 pub use view::{CommittedAndNextViews, View, ViewError};
-use zkd_config::config::Membership;
+use zkd_config::Membership;
 use zkd_proto::ids::ServerId;
 
 /// The voters of an ensemble, and the rule that determines which sets of them are a quorum.

@@ -12,7 +12,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use zkd_config::config::{Membership, ServerSpec, bracket_host};
+use zkd_config::{Membership, ServerSpec, bracket_host};
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::record::proto::ReconfigRequest;

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use zkd_config::config::{ConfigError, Membership, ServerSpec};
+use zkd_config::{ConfigError, Membership, ServerSpec};
 use zkd_proto::ids::ServerId;
 
 use super::{QuorumError, QuorumVerifier};

@@ -1,6 +1,6 @@
 //! Fuzzes the parsers for `zoo.cfg`, dynamic files, JAAS files, `myid` and member lists from peers.
 
-use zkd_config::config::{AuthToLocalRules, Config, script_flags, without_secrets};
+use zkd_config::{AuthToLocalRules, Config, script_flags, without_secrets};
 use zkd_state::quorum::View;
 
 pub(super) fn run(input: &[u8]) {

@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::BytesMut;
 use zkd::event::PeerEvent;
 use zkd::ids::{ConnId, LinkId, ServerId};
-use zkd_config::config::{Config, ThrottleConfig};
+use zkd_config::{Config, ThrottleConfig};
 use zkd_proto::time::{Instant, Now};
 use zkd_replication::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
 use zkd_replication::peer::{
@@ -16,7 +16,7 @@ use zkd_replication::peer::{
 };
 use zkd_replication::storage::{Storage, StorageError, StorageOptions};
 use zkd_replication::zab::{BatchId, Write};
-use zkd_sim::sim::FaultyDisk;
+use zkd_sim::FaultyDisk;
 use zkd_state::auth::AuthConfig;
 use zkd_state::pipeline::{Delivery, PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
 use zkd_state::quorum::{CommittedAndNextViews, ReconfigRules, View};

@@ -6,7 +6,7 @@ use std::io::Write;
 use std::os::fd::AsRawFd;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
-use zkd_config::config::Config;
+use zkd_config::Config;
 
 const VALID_KEY_STORE: &[u8] = include_bytes!("../../../testdata/tls/server.jks");
 
@@ -32,7 +32,7 @@ pub(super) fn run(input: &[u8]) {
          ssl.trustStore.location=/proc/self/fd/{trust}\nssl.trustStore.password={password}\n"
     );
     let parsed = Config::parse_with_extra(&text, "zoo.cfg", Vec::new()).unwrap();
-    for problem in zkd_runtime::runtime::tls_problems(&parsed.config) {
+    for problem in zkd_runtime::tls_problems(&parsed.config) {
         assert!(
             problem.contains("Store"),
             "the error does not name a store: {problem}"

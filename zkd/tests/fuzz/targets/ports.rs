@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
 
-use zkd_config::config::Config;
-use zkd_runtime::runtime::{ServeOptions, serve};
+use zkd_config::Config;
+use zkd_runtime::{ServeOptions, serve};
 
 /// Ports to choose from. The server opens the last one last, so it signals readiness.
 const PORTS: [u16; 4] = [12_181, 7000, 18_080, 18_080];

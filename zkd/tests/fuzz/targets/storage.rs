@@ -5,7 +5,7 @@ use zkd::ids::Zxid;
 use zkd_replication::storage::{
     self, Compression, Dir, Disk, DiskFile, LogFileScanner, SnapshotWriter, Storage,
 };
-use zkd_sim::sim::FaultyDisk;
+use zkd_sim::FaultyDisk;
 
 const FILES: [(Dir, &str); 9] = [
     (Dir::Log, "log.1"),

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use zkd_proto::client::SaslCredentials;
 use zkd_proto::record::proto::AuthPacket;
-use zkd_runtime::runtime::TlsClient;
+use zkd_runtime::TlsClient;
 use zklab_net::probe::login::Login;
 
 /// Settings for reaching an ensemble. The default is plaintext, without authentication.

@@ -11,7 +11,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use zkd_proto::client::FrameDecoder;
-use zkd_runtime::runtime::{SecureStream, TlsClient};
+use zkd_runtime::{SecureStream, TlsClient};
 use zklab_base::clock::now_us;
 use zklab_net::probe::session::read_frame;
 

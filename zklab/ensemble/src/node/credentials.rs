@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use zkd_config::config::Jaas;
+use zkd_config::Jaas;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_net::probe::login::Credentials;
 use zklab_net::probe::session::SessionError;

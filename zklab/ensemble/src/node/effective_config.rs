@@ -1,7 +1,7 @@
 //! The settings with which a server process started, as far as a verdict depends on them.
 
 use serde::{Deserialize, Serialize};
-use zkd_config::config::{Config, DigestAlgorithm, Property, jvm_flags, system_properties};
+use zkd_config::{Config, DigestAlgorithm, Property, jvm_flags, system_properties};
 
 use super::{NodeSpec, SERVER_JVMFLAGS, Settings, credentials};
 

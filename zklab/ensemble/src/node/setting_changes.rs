@@ -112,7 +112,7 @@ fn key_of_flag(flag: &str) -> Option<&str> {
 
 /// Returns the entries of a `zoo.cfg`, apart from its member list. A key has its last value.
 fn entries(zoo_cfg: &str) -> Vec<(String, String)> {
-    let properties = zkd_config::config::system_properties(&[], zoo_cfg);
+    let properties = zkd_config::system_properties(&[], zoo_cfg);
     let entries = properties.into_iter().filter_map(|(name, value)| {
         let key = name.strip_prefix("zookeeper.")?;
         (!is_member_list_key(key)).then(|| (key.to_owned(), value))

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use zkd_config::config::{Config, FLAG_VARIABLES, Property, jvm_flags, system_properties};
+use zkd_config::{Config, FLAG_VARIABLES, Property, jvm_flags, system_properties};
 use zklab_base::error::LabError;
 
 use super::SERVER_JVMFLAGS;

@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use tokio::net::{UnixListener, UnixStream};
 use zkd_proto::log;
-use zkd_runtime::runtime::local_socket_name;
+use zkd_runtime::local_socket_name;
 use zklab_base::id::NodeId;
 
 use super::Lab;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use zkd_config::config::ThrottleConfig;
+use zkd_config::ThrottleConfig;
 use zkd_proto::event::ServerState::{self, Following, Leading, Looking};
 use zkd_proto::ids::{Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use zkd_proto::record::opcode::OpCode;

@@ -14,7 +14,7 @@ mod transcripts;
 mod witnesses;
 
 use bytes::Bytes;
-use zkd_config::config::Membership;
+use zkd_config::Membership;
 use zkd_proto::ids::{Epoch, ServerId, Zxid};
 use zkd_state::quorum::View;
 

@@ -11,7 +11,7 @@ pub mod kerberos;
 
 use std::collections::BTreeMap;
 
-use zkd_config::config::Secret;
+use zkd_config::Secret;
 use zkd_proto::record::data::Id;
 pub use zkd_proto::sasl::{CLIENT_REALM, NonceKey, SaslError, digest_md5};
 

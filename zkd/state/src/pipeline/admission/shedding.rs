@@ -3,7 +3,7 @@
 //!
 //! Counterparts: `ZooKeeperServer.checkRequestSizeWhenMessageReceived`, `RequestThrottler`.
 
-use zkd_config::config::ThrottleConfig;
+use zkd_config::ThrottleConfig;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::time::Instant;

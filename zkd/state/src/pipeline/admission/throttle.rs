@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use zkd_config::config::ThrottleConfig;
+use zkd_config::ThrottleConfig;
 use zkd_proto::prng::Prng;
 use zkd_proto::time::Instant;
 

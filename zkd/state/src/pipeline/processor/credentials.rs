@@ -5,7 +5,7 @@
 //! response is sent in request order.
 
 use bytes::{Bytes, BytesMut};
-use zkd_config::config::Scheme;
+use zkd_config::Scheme;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::{Xid, Zxid};
 use zkd_proto::jute::{Reader, Record, Writer};

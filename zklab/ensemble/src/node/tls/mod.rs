@@ -13,8 +13,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use zkd_config::config::{Secret, StoreFile};
-use zkd_runtime::runtime::trusted_certificates;
+use zkd_config::{Secret, StoreFile};
+use zkd_runtime::trusted_certificates;
 use zklab_base::error::{ErrorContext, LabError};
 
 use self::authority::{Authority, CA_FILE, CLIENT_FILE, KeyAlgorithm};
@@ -236,8 +236,8 @@ impl<'a> NodeEntries<'a> {
 
 #[cfg(test)]
 mod tests {
-    use zkd_config::config::Config;
-    use zkd_runtime::runtime::tls_problems;
+    use zkd_config::Config;
+    use zkd_runtime::tls_problems;
     use zklab_base::id::NodeId;
 
     use super::*;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
-use zkd_config::config::{Config, Membership};
+use zkd_config::{Config, Membership};
 use zklab_base::error::LabError;
 
 use super::entries::{self, Entry, EntrySource};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use zkd_config::config::Membership;
+use zkd_config::Membership;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::jute::Record;
 use zkd_proto::record::opcode::OpCode;
