@@ -25,8 +25,11 @@ const CRATES: [(&str, &str); 15] = [
         "zkd/replication",
         "election zab storage peer identity database",
     ),
-    ("zkd/runtime", "config_files data_layout logging status os event_log resolver kerberos tls net election_port \
-         error inbox status_source storage admin client_port quorum_port driver kubernetes bootstrap"),
+    (
+        "zkd/runtime",
+        "config_files data_layout logging status os event_log resolver kerberos tls net election_port \
+         error inbox status_source storage admin client_port quorum_port driver kubernetes bootstrap",
+    ),
     ("zkd/sim", "*"),
     ("zkd", "command cli main"),
     (
@@ -500,7 +503,9 @@ fn runtime_crate_sources() -> impl Iterator<Item = SourceFile> {
 #[test]
 fn status_and_config_files_do_not_use_tokio() {
     let mut violations = Vec::new();
-    for source in runtime_crate_sources().filter(|it| matches!(it.module(), "status" | "config_files")) {
+    for source in
+        runtime_crate_sources().filter(|it| matches!(it.module(), "status" | "config_files"))
+    {
         for (number, _) in source.code().filter(|(_, line)| line.contains("tokio::")) {
             violations.push(format!(
                 "{}:{number}: this module must not use tokio: write a function without I/O, and \

@@ -4,7 +4,6 @@
 //! and any order of the znodes are accepted. Unknown fields are rejected: a misspelled `acl` would
 //! otherwise make a znode public.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read};
@@ -33,7 +32,7 @@ const KNOWN_SCHEMES: [&str; 6] = ["world", "auth", "digest", "ip", "sasl", "x509
 pub(super) enum ImportError {
     #[error("failed to read: {0}")]
     Read(#[from] io::Error),
-    #[error("invalid UTF-16 text")]
+    #[error("the file is not valid text; save it as UTF-8")]
     Encoding,
     #[error("{0}; expected the output of `zkd tree export`")]
     Json(#[from] serde_json::Error),
@@ -268,7 +267,13 @@ pub(super) fn read(file: &Path) -> Result<Vec<ImportedZnode>, ImportError> {
 }
 
 fn parse(bytes: &[u8]) -> Result<Vec<ImportedZnode>, ImportError> {
-    let Document { format, mut znodes } = serde_json::from_slice(&to_utf8(bytes)?)?;
+    // A byte order mark selects UTF-16, which Windows PowerShell's `>` writes.
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    if is_malformed {
+        return Err(ImportError::Encoding);
+    }
+
+    let Document { format, mut znodes } = serde_json::from_str(&text)?;
     if format != FORMAT {
         return Err(ImportError::Format(format));
     }
@@ -292,22 +297,6 @@ fn parse(bytes: &[u8]) -> Result<Vec<ImportedZnode>, ImportError> {
         }
     }
     Ok(znodes)
-}
-
-/// Removes a byte order mark, and converts UTF-16, which Windows PowerShell's `>` writes.
-fn to_utf8(bytes: &[u8]) -> Result<Cow<'_, [u8]>, ImportError> {
-    let (rest, to_unit): (_, fn([u8; 2]) -> u16) = match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => return Ok(rest.into()),
-        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
-        _ => return Ok(bytes.into()),
-    };
-    let (pairs, []) = rest.as_chunks::<2>() else {
-        return Err(ImportError::Encoding);
-    };
-    let characters = char::decode_utf16(pairs.iter().copied().map(to_unit));
-    let text: Result<String, _> = characters.collect();
-    Ok(text.map_err(|_| ImportError::Encoding)?.into_bytes().into())
 }
 
 #[cfg(test)]

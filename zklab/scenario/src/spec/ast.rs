@@ -162,69 +162,9 @@ fn json_node(value: ast::Value<'_>) -> Result<AstNode, SyntaxError> {
     })
 }
 
-/// Decodes a file as UTF-8 or UTF-16, with or without a byte order mark.
-///
-/// # Errors
-/// Fails if the bytes are not valid in the detected encoding.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, SyntaxError> {
-    let wide = match bytes {
-        [0xff, 0xfe, rest @ ..] => Some((rest, u16::from_le_bytes as fn([u8; 2]) -> u16)),
-        [0xfe, 0xff, rest @ ..] => Some((rest, u16::from_be_bytes as fn([u8; 2]) -> u16)),
-        // A scenario starts with an ASCII character, so a zero byte indicates UTF-16.
-        [first, 0, ..] if *first != 0 => Some((bytes, u16::from_le_bytes as _)),
-        [0, second, ..] if *second != 0 => Some((bytes, u16::from_be_bytes as _)),
-        _ => None,
-    };
-    if let Some((bytes, unit)) = wide {
-        let pairs = bytes.chunks_exact(2);
-        let has_even_length = pairs.remainder().is_empty();
-        let units: Vec<u16> = pairs.map(|pair| unit([pair[0], pair[1]])).collect();
-        return match String::from_utf16(&units) {
-            Ok(text) if has_even_length => Ok(text),
-            _ => Err((0..0, "invalid UTF-16; save the file as UTF-8".to_owned())),
-        };
-    }
-
-    let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Ok(text.to_owned()),
-        Err(error) => {
-            let at = error.valid_up_to();
-            let what = format!(
-                "byte {:#04x} is not valid UTF-8; save the file as UTF-8",
-                bytes[at]
-            );
-            Err((at..at, what))
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const TEXT: &str = "# Ä\nname = \"ä\"\n";
-
-    #[test]
-    fn decodes_utf8_and_utf16() {
-        let wide = |unit: fn(u16) -> [u8; 2], mark: &[u8]| {
-            let units = TEXT.encode_utf16().flat_map(unit);
-            mark.iter().copied().chain(units).collect::<Vec<u8>>()
-        };
-        for bytes in [
-            TEXT.as_bytes().to_vec(),
-            [b"\xef\xbb\xbf", TEXT.as_bytes()].concat(),
-            wide(u16::to_le_bytes, &[0xff, 0xfe]),
-            wide(u16::to_be_bytes, &[0xfe, 0xff]),
-            wide(u16::to_le_bytes, &[]),
-            wide(u16::to_be_bytes, &[]),
-        ] {
-            assert_eq!(decode(&bytes).as_deref(), Ok(TEXT), "{bytes:?}");
-        }
-        assert_eq!(decode(b"").as_deref(), Ok(""));
-        assert_eq!(decode(b"#\nname = \"\xe4\"").unwrap_err().0, 10..10);
-        assert!(decode(b"\xff\xfea\0b").unwrap_err().1.contains("UTF-16"));
-    }
 
     #[test]
     fn json_is_the_same_tree_as_toml() {

@@ -28,17 +28,22 @@ impl SourceFile {
     /// Decodes the contents of a file.
     ///
     /// # Errors
-    /// Fails if the contents are neither UTF-8 nor UTF-16.
+    /// Fails if the contents are neither UTF-8, nor UTF-16 with a byte order mark.
     pub(crate) fn decode(name: &str, bytes: &[u8]) -> Result<Self, LabError> {
-        let source = |text: String| Self {
+        let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+        let source = Self {
             name: name.to_owned(),
             newlines: text.match_indices('\n').map(|(at, _)| at).collect(),
-            text,
+            text: text.into_owned(),
         };
-        ast::decode(bytes).map(source).map_err(|(at, what)| {
-            let before = String::from_utf8_lossy(&bytes[..at.start]).into_owned();
-            source(before).error(&at, what)
-        })
+
+        match source.text.find(char::REPLACEMENT_CHARACTER) {
+            Some(at) if is_malformed => Err(source.error(
+                &(at..at),
+                "the text is not valid UTF-8; save the file as UTF-8",
+            )),
+            _ => Ok(source),
+        }
     }
 
     /// Parses the text into its top-level table.
@@ -349,6 +354,31 @@ impl<'a> Value<'a> {
                 Section::new(self.source, table, self.node.span.start, what, keys)
             }
             _ => Err(self.type_error("a table { … }")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = "# Ä\nname = \"ä\"\n";
+
+    #[test]
+    fn decodes_utf8_and_utf16() {
+        let marked = format!("\u{feff}{TEXT}");
+        let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        for bytes in [TEXT.into(), marked.into_bytes(), little, big] {
+            assert_eq!(SourceFile::decode("a.toml", &bytes).unwrap().text, TEXT);
+        }
+    }
+
+    #[test]
+    fn invalid_text_is_reported_with_its_line() {
+        for bytes in [&b"#\nname = \"\xe4\""[..], b"\xff\xfe#\0\n\0b"] {
+            let message = SourceFile::decode("a.toml", bytes).unwrap_err().to_string();
+            assert!(message.contains("a.toml:2"), "{message}");
         }
     }
 }

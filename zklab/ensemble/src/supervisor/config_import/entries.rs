@@ -5,7 +5,9 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use zkd_config::{Config, FLAG_VARIABLES, Script, ShellVariables, SourceLocation, system_properties};
+use zkd_config::{
+    Config, FLAG_VARIABLES, Script, ShellVariables, SourceLocation, system_properties,
+};
 use zklab_base::error::LabError;
 
 use super::files::ConfigDir;
