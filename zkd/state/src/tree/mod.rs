@@ -40,7 +40,7 @@ use zkd_proto::record::data::{Acl, Stat, StatPersisted, perms};
 pub use zkd_proto::watch::EventKind;
 
 use self::acl::AclTable;
-use self::arena::{Arena, NONE, NodeId, ROOT};
+use self::arena::{Arena, NONE, NodeId, ROOT, SiblingPaths};
 use crate::auth::ParsedAcl;
 
 /// Total size in bytes of the paths after which the other candidates wait for the next reaping.
@@ -307,11 +307,21 @@ impl DataTree {
 
     /// Returns the paths of a session's ephemerals, in a deterministic order.
     pub fn ephemerals(&self, session: SessionId) -> impl Iterator<Item = String> {
-        self.ephemerals
-            .get(&session)
-            .into_iter()
-            .flatten()
-            .map(|&id| self.path_of(id))
+        let mut paths = SiblingPaths::new(&self.arena);
+        let ids = self.ephemerals.get(&session).into_iter().flatten();
+        ids.map(move |&id| paths.path_of(id).to_owned())
+    }
+
+    /// Passes each path of [`Self::ephemerals`] to `visit`, until that returns `None`. This
+    /// allocates nothing for each path.
+    pub(crate) fn visit_ephemerals(
+        &self,
+        session: SessionId,
+        mut visit: impl FnMut(&str) -> Option<()>,
+    ) -> Option<()> {
+        let mut paths = SiblingPaths::new(&self.arena);
+        let mut ids = self.ephemerals.get(&session).into_iter().flatten();
+        ids.try_for_each(|&id| visit(paths.path_of(id)))
     }
 
     /// Returns the distinct ACLs of the parents of a session's ephemerals, which decide who may

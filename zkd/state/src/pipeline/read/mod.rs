@@ -389,13 +389,18 @@ impl ReadContext<'_> {
         // Trim like Java's `String.trim`: all characters up to U+0020.
         let trimmed = prefix.trim_matches(|c: char| c <= ' ');
         let all = trimmed.is_empty() || trimmed == "/";
-        let paths: Vec<String> = self
-            .tree
-            .ephemerals(session)
-            .filter(|path| all || path.starts_with(&prefix))
-            .map(|path| path.to_string())
-            .collect();
-        Writer::new(out).vector(Some(&paths));
+
+        let count_at = out.len();
+        let mut count = 0_i32;
+        Writer::new(out).int(count);
+        self.tree.visit_ephemerals(session, |path| {
+            if all || path.starts_with(&prefix) {
+                Writer::new(out).buffer(Some(path.as_bytes()));
+                count += 1;
+            }
+            Some(())
+        });
+        out[count_at..][..size_of::<i32>()].copy_from_slice(&count.to_be_bytes());
         Ok(())
     }
 

@@ -24,6 +24,8 @@ use crate::tree::{DataTree, NodeRef};
 pub(super) const STAT_LEN: usize = 68;
 /// Size in bytes of the length that precedes a string or a buffer.
 pub(super) const PREFIX_LEN: usize = 4;
+/// The work of finding one ephemeral znode, as the number of bytes that could be encoded instead.
+const VISIT_BYTES: usize = 24;
 
 /// Size of a read in the current tree.
 #[derive(Clone, Copy, Default)]
@@ -152,8 +154,9 @@ impl<'a> Measurement<'a> {
             }
             (Some(OpCode::GetEphemerals), _) => {
                 self.size.has_list = true;
-                let mut paths = tree.ephemerals(self.session);
-                paths.try_for_each(|path| self.add(size_of::<String>() + PREFIX_LEN + path.len()))
+                tree.visit_ephemerals(self.session, |path| {
+                    self.add(VISIT_BYTES + PREFIX_LEN + path.len())
+                })
             }
             (Some(OpCode::SetWatches | OpCode::SetWatches2), _) => self.add(body.len()),
             (Some(OpCode::MultiRead), _) => {

@@ -8,12 +8,14 @@
 
 mod compaction;
 mod prefetch;
+mod sibling_paths;
 mod walk;
 
 use std::hash::{BuildHasher, Hasher};
 
 pub(super) use compaction::TreeMemory;
 use hashbrown::{DefaultHashBuilder, HashTable, hash_table};
+pub(super) use sibling_paths::SiblingPaths;
 pub(super) use walk::{Walk, WalkPosition};
 use zkd_proto::ids::Zxid;
 use zkd_proto::path;
