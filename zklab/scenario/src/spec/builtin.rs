@@ -50,7 +50,7 @@ mod tests {
             // embedded.
             .filter(|name| name != "apache")
             .collect();
-        files.sort();
+        files.sort_by_key(|name| name.replace(".toml", ""));
         let built_in: Vec<String> = SHIPPED
             .iter()
             .map(|one| format!("{}.toml", one.name))
