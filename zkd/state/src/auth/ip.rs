@@ -6,8 +6,6 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-use hashbrown::HashMap;
-
 /// Formats an address like Java's `getHostAddress` (IPv6 without `::`). An IPv4 peer on a
 /// dual-stack socket is formatted as IPv4.
 #[must_use]
@@ -30,39 +28,56 @@ pub(super) fn is_valid_expression(expression: &str) -> bool {
 type RangeSize = (bool, u32);
 
 /// The permissions that the `ip` entries of an ACL give to address ranges.
-#[derive(Debug, Default)]
-pub(super) struct RangePermissions {
-    /// The distinct sizes of the ranges. There are at most 162, and a check probes each.
-    sizes: Vec<RangeSize>,
-    by_prefix: HashMap<(RangeSize, [u8; 16]), i32>,
-}
+#[derive(Debug)]
+pub(super) struct RangePermissions(Box<[(AddressRange, i32)]>);
+
+/// The size of a range, and its prefix.
+type AddressRange = (RangeSize, [u8; 16]);
 
 impl RangePermissions {
-    /// Gives `perms` to the range of `expression`, unless that is invalid.
-    pub(super) fn add(&mut self, expression: &str, perms: i32) {
-        let Some((address, bits)) = parse_cidr(expression) else {
-            return;
-        };
-        let size = (address.is_ipv4(), bits);
-        if !self.sizes.contains(&size) {
-            self.sizes.push(size);
-        }
-        *self
-            .by_prefix
-            .entry((size, prefix(address, bits)))
-            .or_default() |= perms;
+    /// Parses pairs of an expression and its permissions. An invalid expression grants nothing.
+    pub(super) fn new<'a>(entries: impl Iterator<Item = (&'a str, i32)>) -> Self {
+        let mut ranges = Vec::from_iter(entries.filter_map(|(expression, perms)| {
+            let (address, bits) = parse_cidr(expression)?;
+            Some((((address.is_ipv4(), bits), prefix(address, bits)), perms))
+        }));
+        sort_and_merge(&mut ranges, |range| *range);
+        Self(ranges.as_slice().into())
     }
 
-    /// Returns the permissions of `address`, which [`canonical_address`] has formatted.
+    /// Returns the permissions of `address`, which [`canonical_address`] has formatted. This takes
+    /// one search for each size of range, of which there are at most 162.
     pub(super) fn perms_of(&self, address: &str) -> i32 {
-        let Some((address, _)) = parse_cidr(address) else {
+        let mut rest = &self.0[..];
+        let Some((address, _)) = rest.first().and_then(|_| parse_cidr(address)) else {
             return 0;
         };
-        let sizes = self.sizes.iter().filter(|size| size.0 == address.is_ipv4());
-        let matches =
-            sizes.filter_map(|&size| self.by_prefix.get(&(size, prefix(address, size.1))));
-        matches.fold(0, |all, perms| all | perms)
+
+        let mut perms = 0;
+        while let Some(&((size, _), _)) = rest.first() {
+            let (of_size, larger) =
+                rest.split_at(rest.partition_point(|(range, _)| range.0 == size));
+            rest = larger;
+            if size.0 == address.is_ipv4() {
+                let own = prefix(address, size.1);
+                let found = of_size.binary_search_by_key(&own, |(range, _)| range.1);
+                perms |= found.map_or(0, |at| of_size[at].1);
+            }
+        }
+        perms
     }
+}
+
+/// Sorts `grants` by the `key` of their subjects, and combines the permissions of equal ones.
+pub(super) fn sort_and_merge<T, K: Ord>(grants: &mut Vec<(T, i32)>, key: impl Fn(&T) -> K) {
+    grants.sort_unstable_by_key(|(subject, _)| key(subject));
+    grants.dedup_by(|later, kept| {
+        let is_same = key(&later.0) == key(&kept.0);
+        if is_same {
+            kept.1 |= later.1;
+        }
+        is_same
+    });
 }
 
 /// Returns the number that the first `bits` of `address` form.
@@ -150,23 +165,19 @@ mod tests {
     }
 
     fn matches(address: &str, expression: &str) -> bool {
-        let mut ranges = RangePermissions::default();
-        ranges.add(expression, 1);
+        let ranges = RangePermissions::new([(expression, 1)].into_iter());
         ranges.perms_of(address) == 1
     }
 
     #[test]
     fn overlapping_ranges_add_up() {
-        let mut ranges = RangePermissions::default();
         let entries = [
             ("10.0.0.0/8", 1),
             ("10.9.9.9/8", 2),
             ("10.1.0.0/16", 4),
             ("::/8", 8),
         ];
-        for (expression, perms) in entries {
-            ranges.add(expression, perms);
-        }
+        let ranges = RangePermissions::new(entries.into_iter());
         let perms = ["10.1.2.3", "10.2.0.0", "0.0.0.1"].map(|address| ranges.perms_of(address));
         assert_eq!(perms, [7, 3, 0]);
     }

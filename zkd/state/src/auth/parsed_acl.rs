@@ -1,15 +1,13 @@
-//! An ACL with an index of its entries, so that the cost of a check does not grow with their number.
+//! An ACL with an index of its entries, so that a check does not visit each of them.
 
-use std::hash::BuildHasher;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use hashbrown::{DefaultHashBuilder, HashTable};
 use zkd_config::Scheme;
 use zkd_proto::record::data::{Acl, Id};
 
 use super::AuthConfig;
-use super::ip::RangePermissions;
+use super::ip::{RangePermissions, sort_and_merge};
 use super::sasl::SUPERUSER_NAME;
 
 /// Approximate bytes of memory that an ACL takes besides its entries.
@@ -29,49 +27,42 @@ pub struct ParsedAcl {
     world_perms: i32,
     /// The permissions of all `sasl` entries together, which the SASL user `super` has.
     sasl_perms: i32,
-    /// For each id that is matched literally, the index of its first entry and all its permissions.
-    names: HashTable<(usize, i32)>,
-    hasher: DefaultHashBuilder,
-    ranges: Option<Box<RangePermissions>>,
+    /// For each id that is matched literally, the index of one of its entries and all its
+    /// permissions. Sorted by the id, because a hash table would double the size of a short ACL.
+    names: Box<[(usize, i32)]>,
+    ranges: RangePermissions,
 }
 
 impl ParsedAcl {
     /// Parses `entries`. An entry with an unknown scheme or an invalid id grants nothing.
     pub fn new(entries: impl Into<Arc<[Acl]>>) -> Self {
-        let entries = entries.into();
-        let mut acl = Self {
-            entries: Arc::clone(&entries),
-            world_perms: 0,
-            sasl_perms: 0,
-            names: HashTable::new(),
-            hasher: DefaultHashBuilder::default(),
-            ranges: None,
-        };
-
+        let entries: Arc<[Acl]> = entries.into();
+        let mut world_perms = 0;
+        let mut sasl_perms = 0;
+        let mut names = Vec::new();
+        let mut ranges = Vec::new();
         for (index, entry) in entries.iter().enumerate() {
             match scheme_and_name(&entry.id) {
-                Some(("world", "anyone")) => acl.world_perms |= entry.perms,
-                Some(("ip", range)) => acl.ranges.get_or_insert_default().add(range, entry.perms),
-                Some(("digest" | "x509", _)) => acl.add_name(index),
+                Some(("world", "anyone")) => world_perms |= entry.perms,
+                Some(("ip", range)) => ranges.push((range, entry.perms)),
+                Some(("digest" | "x509", _)) => names.push((index, entry.perms)),
                 Some(("sasl", _)) => {
-                    acl.sasl_perms |= entry.perms;
-                    acl.add_name(index);
+                    sasl_perms |= entry.perms;
+                    names.push((index, entry.perms));
                 }
                 _ => {}
             }
         }
-        acl
-    }
 
-    fn add_name(&mut self, index: usize) {
-        let key = |index: usize| scheme_and_name(&self.entries[index].id);
-        let hash = |index: usize| self.hasher.hash_one(key(index));
-        let is_same = |(first, _): &(usize, i32)| key(*first) == key(index);
-
-        let slot = self
-            .names
-            .entry(hash(index), is_same, |(first, _)| hash(*first));
-        slot.or_insert((index, 0)).get_mut().1 |= self.entries[index].perms;
+        sort_and_merge(&mut names, |index| scheme_and_name(&entries[*index].id));
+        let ranges = RangePermissions::new(ranges.into_iter());
+        Self {
+            entries,
+            world_perms,
+            sasl_perms,
+            names: names.as_slice().into(),
+            ranges,
+        }
     }
 
     /// Returns the entries, for use as a key.
@@ -94,10 +85,7 @@ impl ParsedAcl {
     /// `super` identity has all.
     pub(super) fn perms_of(&self, id: &Id, config: &AuthConfig) -> i32 {
         match scheme_and_name(id) {
-            Some(("ip", address)) => self
-                .ranges
-                .as_ref()
-                .map_or(0, |ranges| ranges.perms_of(address)),
+            Some(("ip", address)) => self.ranges.perms_of(address),
             Some(("digest", name)) if config.schemes.has(Scheme::Digest) => {
                 self.perms_of_name("digest", name)
             }
@@ -114,13 +102,11 @@ impl ParsedAcl {
     }
 
     fn perms_of_name(&self, scheme: &str, name: &str) -> i32 {
-        if self.names.is_empty() {
-            return 0;
-        }
-        let key = Some((scheme, name));
-        let is_match = |(first, _): &(usize, i32)| scheme_and_name(&self.entries[*first].id) == key;
-        let found = self.names.find(self.hasher.hash_one(key), is_match);
-        found.map_or(0, |(_, perms)| *perms)
+        let id_of = |(index, _): &(usize, i32)| scheme_and_name(&self.entries[*index].id);
+        let found = self
+            .names
+            .binary_search_by_key(&Some((scheme, name)), id_of);
+        found.map_or(0, |at| self.names[at].1)
     }
 }
 
