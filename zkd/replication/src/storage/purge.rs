@@ -21,11 +21,12 @@ pub const RETAIN_MIN: usize = 3;
 const LOG_RESERVE_BYTES: u64 = 256 << 20;
 
 impl VolumeSpace {
-    /// Returns the bytes that must stay free: space for two snapshots of `snapshot_bytes`, and for
-    /// the transactions that are logged during a purge.
+    /// Returns the bytes that must stay free: space for the transactions that are logged during a
+    /// purge and, on the volume of the snapshots, for two of `snapshot_bytes`.
     #[must_use]
     pub fn reserve(self, snapshot_bytes: u64) -> u64 {
-        snapshot_bytes.saturating_mul(2) + LOG_RESERVE_BYTES.min(self.total / 4)
+        let snapshots = if self.has_snapshots { 2 } else { 0 };
+        snapshot_bytes.saturating_mul(snapshots) + LOG_RESERVE_BYTES.min(self.total / 4)
     }
 }
 
@@ -43,7 +44,7 @@ pub fn purge<D: Disk>(disk: &D, retain_count: usize) -> Result<Vec<String>, Stor
     Ok(removed)
 }
 
-/// Removes the oldest of the files that [`purge`] would remove, until both volumes have their
+/// Removes the oldest of the files that the `retain_count` newest snapshots do not need, until both volumes have their
 /// [reserve](VolumeSpace::reserve) for snapshots of `snapshot_bytes`. Returns their names.
 ///
 /// Every remaining snapshot keeps the transaction logs that follow it.
@@ -68,7 +69,9 @@ fn purge_while<D: Disk>(
     lacks_space: impl Fn(Dir) -> bool,
 ) -> Result<Vec<String>, StorageError> {
     let mut removed = Vec::new();
-    for (dir, name) in oldest_first(disk, purgeable(disk, retain_count)?)? {
+    // Unlike Apache's rule, this also frees a log that ends exactly at the oldest kept snapshot.
+    let files = obsolete_files(disk, retain_count, |oldest| Zxid(oldest.0 + 1))?;
+    for (dir, name) in oldest_first(disk, files)? {
         // An old snapshot also goes if only the volume of the logs is full: it needs them.
         if lacks_space(dir) || lacks_space(Dir::Log) {
             remove(disk, dir, &name)?;
@@ -110,6 +113,16 @@ pub fn purgeable<D: Disk>(
     disk: &D,
     retain_count: usize,
 ) -> Result<Vec<(Dir, String)>, StorageError> {
+    obsolete_files(disk, retain_count, |oldest| oldest)
+}
+
+/// Returns the files before the `retain_count` newest snapshots. `first_needed_txn` maps the zxid of
+/// the oldest of those to the first transaction that the logs must keep.
+fn obsolete_files<D: Disk>(
+    disk: &D,
+    retain_count: usize,
+    first_needed_txn: fn(Zxid) -> Zxid,
+) -> Result<Vec<(Dir, String)>, StorageError> {
     let snapshots = snapshot::list(disk)?;
     let mut kept = 0;
     let mut oldest = None;
@@ -133,7 +146,7 @@ pub fn purgeable<D: Disk>(
     let logs = txn_log::list(disk)?;
     let first_needed = logs
         .iter()
-        .rposition(|(first, _)| *first <= oldest)
+        .rposition(|(first, _)| *first <= first_needed_txn(oldest))
         .unwrap_or(0);
 
     let old_logs = logs[..first_needed]
@@ -189,6 +202,30 @@ mod tests {
             assert_eq!(removed, OLD[..needed.min(OLD.len())]);
         }
         assert_eq!(purged(5, |_, _| true), OLD[..2]);
+    }
+
+    #[test]
+    fn a_log_goes_exactly_if_it_ends_at_or_before_the_oldest_kept_snapshot() {
+        for (next_log, is_removed) in [("log.35", true), ("log.36", true), ("log.37", false)] {
+            let dir = tempfile::tempdir().unwrap();
+            let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
+            let sealed = [&[0; 100][..], b"\0\0\0\x01/"].concat();
+            for name in NEEDED.iter().chain([&next_log]) {
+                std::fs::write(disk.path(Dir::Snap, name), &sealed).unwrap();
+            }
+            let removed = purge_while(&disk, 3, |_| true).unwrap();
+            assert_eq!(removed == ["log.31"], is_removed, "{removed:?}");
+        }
+    }
+
+    #[test]
+    fn a_volume_of_logs_reserves_no_space_for_snapshots() {
+        let space = |has_snapshots| VolumeSpace {
+            total: 400,
+            free: 0,
+            has_snapshots,
+        };
+        assert_eq!([false, true].map(|it| space(it).reserve(40)), [100, 180]);
     }
 
     #[test]

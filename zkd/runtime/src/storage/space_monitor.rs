@@ -58,11 +58,12 @@ impl SpaceMonitor {
             .filter(|(free, reserve)| free < reserve)
             .min()?;
 
-        // The logs of the retained snapshots then take at most half of the reserve.
+        // The logs of the retained snapshots then take at most half of the reserve. Snapshots
+        // still write no more than twice the bytes of the log, as at the default interval.
         let log_bytes_max = reserve / (2 * (self.retain_count as u64 + 1));
         Some(Shortage {
             is_urgent: free < reserve / 2,
-            is_snapshot_due: self.bytes_since_snapshot > log_bytes_max.max(2 * snapshot_bytes),
+            is_snapshot_due: self.bytes_since_snapshot > log_bytes_max.max(snapshot_bytes / 2),
         })
     }
 

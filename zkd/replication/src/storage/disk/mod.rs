@@ -51,6 +51,8 @@ pub struct VolumeSpace {
     pub total: u64,
     /// The space that an unprivileged process can still use.
     pub free: u64,
+    /// True if snapshots are written to this volume.
+    pub has_snapshots: bool,
 }
 
 /// File system with the snapshot and log directories. Clones are handles to the same disk.
@@ -533,10 +535,12 @@ impl Disk for RealDisk {
     fn space(&self, dir: Dir) -> Option<VolumeSpace> {
         let volume = statvfs(&self.dir(dir).path).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(volume.fragment_size());
+        let device = |dir| self.dir(dir).path.metadata().ok().map(|found| found.dev());
         // Some FUSE file systems report no sizes.
         (volume.blocks() > 0).then(|| VolumeSpace {
             total: bytes(volume.blocks()),
             free: bytes(volume.blocks_available()),
+            has_snapshots: device(dir) == device(Dir::Snap),
         })
     }
 
