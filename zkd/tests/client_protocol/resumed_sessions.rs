@@ -134,10 +134,10 @@ fn an_uncommitted_ephemeral_protects_its_session() {
 }
 
 #[test]
-fn a_resume_does_not_lower_the_timeout_of_protected_ephemerals() {
+fn a_resume_does_not_change_the_timeout_of_protected_ephemerals() {
     for (parent, expected) in [
         ("/open", [6_000, 30_000, 29_999, 6_000]),
-        ("/protected", [10_000, 30_000, 30_000, 30_000]),
+        ("/protected", [10_000; 4]),
     ] {
         let mut s = TestServer::new();
         let owner = connect_owner(&mut s);

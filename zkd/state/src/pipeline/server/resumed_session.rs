@@ -2,7 +2,8 @@
 //!
 //! A session's password follows from its id, as in Apache ZooKeeper, so that sessions survive a
 //! migration. Every reader of an ephemeral znode learns that id. Invariant: resuming a session gives
-//! a client no way to remove an ephemeral znode that it may not delete.
+//! a client no way to remove an ephemeral znode that it may not delete, and no way to delay its
+//! removal after the owner has died.
 
 use zkd_proto::event::ServerState;
 use zkd_proto::ids::SessionId;
@@ -44,10 +45,10 @@ impl ZkServer {
 
         match current_ms {
             Some(current_ms)
-                if current_ms > requested_ms
+                if current_ms != requested_ms
                     && !self.can_delete_ephemerals(&tree, session, &cnxn.state().session.ids) =>
             {
-                current_ms
+                current_ms.min(self.options.max_session_timeout_ms)
             }
             _ => requested_ms,
         }
