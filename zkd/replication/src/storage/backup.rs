@@ -17,7 +17,7 @@ use zkd_proto::ids::{Epoch, Zxid};
 use zkd_state::tree::DataTree;
 
 use super::disk::{Dir, Disk, DiskFile};
-use super::{IDENTITY_FILE, StorageError, epoch, floor, snapshot, write_database};
+use super::{IDENTITY_FILE, StorageError, StorageOptions, epoch, floor, snapshot};
 
 const REPLACING_MARKER_FILE: &str = "replace.incomplete";
 const INCOMPLETE_MARKER_FILE: &str = "copy.incomplete";
@@ -116,6 +116,15 @@ pub(crate) fn outlasts_replacement(name: &str) -> bool {
     [REPLACING_MARKER_FILE, epoch::ACCEPTED].contains(&name)
 }
 
+/// Removes the `acceptedEpoch` that has outlasted a replacement. [`finish`] makes that durable.
+pub(crate) fn remove_kept_epoch(disk: &impl Disk) -> Result<(), StorageError> {
+    if disk.is_missing(Dir::Snap, epoch::ACCEPTED) {
+        return Ok(());
+    }
+    disk.remove(Dir::Snap, epoch::ACCEPTED)
+        .map_err(|e| StorageError::io("remove", &disk.path(Dir::Snap, epoch::ACCEPTED), e))
+}
+
 /// Like [`begin`], for directories that `move_old_files` empties. The marker differs meanwhile, so
 /// that no later attempt removes an old snapshot as a leftover.
 pub(crate) fn begin_replacing<D: Disk>(
@@ -197,6 +206,15 @@ pub(super) fn reject_incomplete<D: Disk>(disk: &D) -> Result<(), StorageError> {
                 .to_owned(),
         }),
     }
+}
+
+/// Durably writes `tree` as the database of an empty directory, and returns the snapshot's name.
+///
+/// # Errors
+/// If the disk fails.
+pub fn write_database<D: Disk>(disk: &D, tree: &DataTree) -> Result<String, StorageError> {
+    let zxid = tree.last_processed_zxid();
+    snapshot::write_tree(disk, tree, zxid, &StorageOptions::default())
 }
 
 /// Returns the marker of a finished backup or restore, if the directory has one.

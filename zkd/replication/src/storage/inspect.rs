@@ -280,12 +280,3 @@ fn reject_incomplete_history<D: Disk>(
     }
     Ok(())
 }
-
-/// Durably writes `tree` as the database of an empty directory, and returns the snapshot's name.
-///
-/// # Errors
-/// If the disk fails.
-pub fn write_database<D: Disk>(disk: &D, tree: &DataTree) -> Result<String, StorageError> {
-    let zxid = tree.last_processed_zxid();
-    snapshot::write_tree(disk, tree, zxid, &StorageOptions::default())
-}

@@ -52,11 +52,10 @@ pub mod worker;
 #[cfg(test)]
 mod tests;
 
+pub use backup::write_database;
 pub use disk::{Dir, Disk, DiskFile, ReadOnlyDisk, RealDisk, VolumeSpace};
 pub use error::StorageError;
-pub use inspect::{
-    LogFileScanner, LogItem, log_names, read_database, snapshot_names, write_database,
-};
+pub use inspect::{LogFileScanner, LogItem, log_names, read_database, snapshot_names};
 pub use integrity::IntegrityError;
 pub use log_format::LogRecord;
 pub use purge::{RETAIN_MIN, purge, purge_for_space, purgeable};

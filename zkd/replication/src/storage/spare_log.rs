@@ -124,7 +124,7 @@ impl<D: Disk> WithSpareLog<D> {
 
     /// Uses the spare log of any earlier stop, if `disk` has no transaction logs.
     pub fn unless_logged(disk: &D) -> Self {
-        let lacks_logs = super::log_names(disk).is_ok_and(|names| names.is_empty());
+        let lacks_logs = super::log_format::list(disk).is_ok_and(|logs| logs.is_empty());
         Self::find(disk, lacks_logs.then(|| last_zxid(disk)).flatten())
     }
 
