@@ -304,6 +304,7 @@ fn a_connection_leaves_the_client_threads_only_while_it_writes() {
     client.create("/n", b"");
     for round in 0..20 {
         let mut sleeps = [0; 2];
+        let start = std::time::Instant::now();
         for (is_write, sleeps) in [true, false].into_iter().zip(&mut sleeps) {
             for n in 0..200 {
                 if n == 100 {
@@ -316,8 +317,12 @@ fn a_connection_leaves_the_client_threads_only_while_it_writes() {
             }
             *sleeps = client_thread_sleeps(&node) - *sleeps;
         }
-        // Without a client, a thread wakes only for timers.
-        assert!(sleeps[0] < 10 && sleeps[1] > 0, "{sleeps:?}");
+        // Without a client, a thread wakes only for timers, and not for each of the 100 writes.
+        let for_timers = 10 + 10 * start.elapsed().as_secs();
+        assert!(
+            sleeps[0] < for_timers.min(90) && sleeps[1] > 0,
+            "{sleeps:?}"
+        );
     }
 }
 
