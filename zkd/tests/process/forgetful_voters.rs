@@ -54,7 +54,7 @@ fn keep_ends_the_wait_and_the_intact_server_keeps_its_writes() {
     nodes[2].await_log("staying out of the ensemble");
     assert_eq!(status(&nodes[2])["data_state"], "conflict");
     nodes[2].stop();
-    assert!(zkd(&nodes[2], "history --from", 0).contains("/late"));
+    assert!(zkd(&nodes[2], "history /late --from", 0).contains("/late"));
 }
 
 #[test]

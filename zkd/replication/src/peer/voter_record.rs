@@ -99,8 +99,8 @@ impl PeerCore {
         }
     }
 
-    /// Records that this server's history is committed up to `zxid`. The start of an epoch is no
-    /// transaction, so a later leader need not have it.
+    /// Records that this server's history is committed up to `zxid`. The start of an epoch leaves
+    /// the previous transaction protected.
     #[inline]
     pub(super) fn record_committed(&self, zxid: Zxid) {
         if zxid.counter() != 0 {

@@ -174,11 +174,12 @@ pub struct DataStatus {
 }
 
 impl DataStatus {
-    /// Returns the newest transaction of a member's history that is known to be committed.
+    /// Returns the newest transaction of a member's history that is known to be committed. The start
+    /// of an epoch, at which a SNAP may end, is no transaction, so a later leader need not have it.
     #[inline]
     pub fn committed(&self) -> Option<Zxid> {
         let zxid = Zxid(self.committed.load(Ordering::Acquire));
-        (zxid > Zxid::ZERO).then_some(zxid)
+        (zxid > Zxid::ZERO && zxid.counter() != 0).then_some(zxid)
     }
 
     /// Sets [`Self::committed`].

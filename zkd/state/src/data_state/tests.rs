@@ -268,3 +268,18 @@ fn forbidden_files_get_the_advice_to_change_their_owner() {
         assert_ne!(text.contains("`zkd data keep`"), is_access_denied);
     }
 }
+
+#[test]
+fn the_start_of_an_epoch_is_no_committed_transaction() {
+    let status = DataStatus::default();
+    for (zxid, is_transaction) in [
+        (0, false),
+        (1, true),
+        (2 << 32, false),
+        (0x2_0000_0001, true),
+    ] {
+        let zxid = Zxid(zxid);
+        status.set_committed(Some(zxid));
+        assert_eq!(status.committed(), is_transaction.then_some(zxid));
+    }
+}

@@ -72,6 +72,11 @@ pub fn finish(
     name: Option<&str>,
     list_version: Option<i64>,
 ) -> Result<String, StorageError> {
+    // A new id keeps the old servers out. A kept epoch would only delay this server's joining
+    // those that have new disks.
+    if name.is_some() {
+        backup::remove_kept_epoch(&dirs.disk)?;
+    }
     if let Some(version) = list_version {
         backup::raise_epoch_above_config(&dirs.disk, tree, version)?;
     }

@@ -167,15 +167,20 @@ fn an_interrupted_replace_loses_no_file_and_can_be_repeated() {
 
 #[test]
 fn a_replace_keeps_the_higher_accepted_epoch() {
-    // The member list of `replace` has epoch 7.
-    for (before, expected) in [("0", "7"), ("6", "7"), ("8", "8"), ("garbage", "7")] {
+    for (name, before, expected) in [
+        (None, "0", "7"),
+        (None, "6", "7"),
+        (None, "8", "8"),
+        (None, "garbage", "7"),
+        (Some("a"), "8", "7"),
+    ] {
         let dirs = restored(OLD);
         dirs.disk.put(Dir::Snap, "acceptedEpoch", before.as_bytes());
-        replace(&dirs, NEW, &mut MovedFiles::default()).unwrap();
-        assert_eq!(
-            dirs.disk.get(Dir::Snap, "acceptedEpoch"),
-            expected.as_bytes()
-        );
+        begin_replacing(&dirs, &mut MovedFiles::default()).unwrap();
+        finish(&dirs, &tree(NEW), name, Some(0x7_0000_0000)).unwrap();
+
+        let found = dirs.disk.get(Dir::Snap, "acceptedEpoch");
+        assert_eq!(found, expected.as_bytes(), "{name:?} {before}");
     }
 }
 

@@ -149,8 +149,9 @@ impl fmt::Display for MissingWitnesses {
         write!(
             f,
             "waiting for voters that may have acknowledged writes: {}. First {}. If that does not \
-             help, stop each server that has data and run `zkd data keep` there, which gives up \
-             the writes that those servers lack",
+             help, stop each server that has data and run `zkd data keep` there. That gives up \
+             the writes that only the missing voters had. To continue with restored data instead, \
+             restore the other servers too",
             causes.join(", and "),
             steps.join(", and ")
         )
