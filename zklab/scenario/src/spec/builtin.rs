@@ -24,7 +24,7 @@ shipped! {
     "all-disks-full" "bridge" "clean" "damaged-disk" "deposed-leader" "enable-quorum-tls"
     "flapping-link" "full-disk" "half-proposed" "isolated-leader" "leader-kill-loop" "members"
     "minority-pause" "one-way-leader" "partial-failure" "power-cut" "replace-disk"
-    "replace-disk-worst-order" "ring" "rolling-restart" "swarm" "transient-failure" "upgrade" "wan3"
+    "replace-disk-worst" "ring" "rolling-restart" "swarm" "transient-failure" "upgrade" "wan3"
     "whole-ensemble" "write-burst" "wrong-clocks"
 }
 
