@@ -2,8 +2,7 @@
 //!
 //! A session's password follows from its id, as in Apache ZooKeeper, so that sessions survive a
 //! migration. Every reader of an ephemeral znode learns that id. Invariant: resuming a session gives
-//! a client no way to remove an ephemeral znode that it may not delete, and no way to delay its
-//! removal after the owner has died.
+//! a client no way to remove an ephemeral znode that it may not delete.
 
 use zkd_proto::event::ServerState;
 use zkd_proto::ids::SessionId;
