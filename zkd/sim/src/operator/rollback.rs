@@ -100,12 +100,9 @@ impl World {
             self.restart(id, DOWNTIME_US);
             if id != victim && !snapshot.laggards.contains(&id) {
                 intact.push(id);
-                // Only a leader checks what a learner has committed.
-                let is_voter = self.profile.view.verifier().is_voter(id);
-                let is_checked = is_voter || !self.profile.observer_masters;
                 let server = self.server(id);
                 server.kept_down_until_us = u64::MAX;
-                server.protected_zxid = committed.filter(|_| is_clean && is_checked);
+                server.protected_zxid = committed.filter(|_| is_clean);
             }
         }
 
