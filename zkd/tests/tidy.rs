@@ -503,8 +503,8 @@ fn runtime_crate_sources() -> impl Iterator<Item = SourceFile> {
 #[test]
 fn status_and_config_files_do_not_use_tokio() {
     let mut violations = Vec::new();
-    for source in
-        runtime_crate_sources().filter(|it| matches!(it.module(), "status" | "config_files"))
+    for source in runtime_crate_sources()
+        .filter(|source| matches!(source.module(), "status" | "config_files"))
     {
         for (number, _) in source.code().filter(|(_, line)| line.contains("tokio::")) {
             violations.push(format!(

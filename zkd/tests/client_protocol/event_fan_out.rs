@@ -63,7 +63,8 @@ fn generate_writes(prng: &mut Prng) -> Vec<(OpCode, Vec<u8>)> {
 
 /// Returns the events of each watcher, if the writes are sent in multis of `multi_len`.
 fn events_of_watchers(seed: u64, multi_len: Option<usize>) -> Vec<Vec<(i32, String)>> {
-    let (mut s, mut prng) = (TestServer::new(), Prng::new(seed));
+    let mut s = TestServer::new();
+    let mut prng = Prng::new(seed);
     let writer = s.connect();
     for parent in PARENTS {
         s.create(writer, parent);

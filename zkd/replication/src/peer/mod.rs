@@ -663,7 +663,8 @@ impl QuorumPeer {
         let election = self.core.election.as_ref().and_then(Election::poll_timeout);
         let failover = self.core.failover.map(|failover| failover.check_at);
         let leases = self.core.leases.poll_timeout();
-        let (health, wait) = (self.core.health.check_at, self.core.past.report_at);
+        let health = self.core.health.check_at;
+        let wait = self.core.past.report_at;
         [role, election, failover, leases, health, wait]
             .into_iter()
             .flatten()

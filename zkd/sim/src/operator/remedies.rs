@@ -75,7 +75,11 @@ impl World {
         let has_roster = |server: &&SimServer| {
             IdentityRecord::read(&server.disk, Dir::Snap).is_some_and(|it| it.roster.is_some())
         };
-        let with_roster = self.servers.iter().filter(has_roster).map(|it| it.id);
+        let with_roster = self
+            .servers
+            .iter()
+            .filter(has_roster)
+            .map(|server| server.id);
         for id in BTreeSet::from_iter(with_roster.chain(witnesses)) {
             self.trace(format_args!("operator: keeps the data of n{id}"));
             self.restart(id, 1_000);

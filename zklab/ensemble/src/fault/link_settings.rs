@@ -474,7 +474,8 @@ pub async fn reset(lab: &FaultContext, selectors: &[String]) -> Result<FaultRepo
     let mut report = fault_report(ensemble, "link reset", what, link_names(ensemble, &links));
     for fault in ensemble.active_faults() {
         if fault.links.iter().any(|link| report.links.contains(link)) {
-            let (id, text) = (&fault.id, &fault.fault);
+            let id = &fault.id;
+            let text = &fault.fault;
             "reset".clone_into(&mut report.done);
             report.notes.push(format!(
                 "{text} is still active; `zklab heal {id}` removes it"

@@ -148,8 +148,8 @@ fn check_interruption(old: Zxid, has_served: bool, call: u64, seed: u64) -> bool
     assert_ne!(id_use(&dirs, NEW), IdUse::MayHaveServed, "{call}");
     replace(&dirs, NEW, &mut aside).unwrap();
     assert_eq!(start(&dirs), Some(NEW));
-    let mut others = old_files.iter().filter(|it| *it != "acceptedEpoch");
-    assert!(others.all(|it| aside.0.contains(it)), "{call}");
+    let mut others = old_files.iter().filter(|name| *name != "acceptedEpoch");
+    assert!(others.all(|name| aside.0.contains(name)), "{call}");
     assert!(!has_served || aside.1[0] == "acceptedEpoch", "{call}");
     assert_eq!(id_use(&dirs, old) == IdUse::MayHaveServed, has_served);
     is_interrupted

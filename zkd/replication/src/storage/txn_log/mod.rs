@@ -216,7 +216,8 @@ impl<D: Disk> LogWriter<D> {
 
         if self.force_sync {
             log.fsync(&self.disk)?;
-            let (end, zkd_epoch) = (log.position, self.batch_zkd_epoch.take());
+            let end = log.position;
+            let zkd_epoch = self.batch_zkd_epoch.take();
             log.update_marker(|old| SyncMarker {
                 last_batch_offset: batch_start,
                 last_record_offset: batch_start + self.last_record_offset as u64,

@@ -115,7 +115,8 @@ fn the_growth_allowance_is_renewed_only_below_the_soft_memory_limit() {
 
 #[test]
 fn an_ephemeral_sequential_create_fails_once_the_counter_is_exhausted() {
-    let (sequential, ephemeral) = (2, 1);
+    let sequential = 2;
+    let ephemeral = 1;
     for flags in [0, ephemeral, sequential, ephemeral | sequential] {
         let mut leader = TestLeader::new();
         let earlier = TxnRecord {
