@@ -39,7 +39,7 @@ impl OwnerHistory {
 
         let mut takeovers = takeovers_of(run_dir, end_us);
         let mut ranked = Vec::from_iter(by_path.into_iter().map(|(path, changes)| {
-            let mut steps = run_dir.actions.iter().flat_map(|step| step.what.split(' '));
+            let mut steps = run_dir.actions.iter().flat_map(|step| step.do_.split(' '));
             let expectation = format!("{NO_OWNER_MAX} {path}");
             let takeovers =
                 Vec::from_iter(takeovers.extract_if(.., |takeover| takeover.path == path));

@@ -2,7 +2,7 @@
 
 use zklab_ensemble::fault::amount::Unit;
 use zklab_scenario::ExpectationResult;
-use zklab_scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 use zklab_scenario::runner::host_monitor::StallMessage;
 pub(crate) use zklab_scenario::spec::checks::describe_rule;
 use zklab_scenario::spec::expect::limit_title;
@@ -31,13 +31,10 @@ pub(crate) fn rule_title(name: &str) -> String {
 
 /// Summarizes a run's verdict in a few words. Empty for a run that passed.
 #[must_use]
-pub(crate) fn headline(run: &RunJson) -> String {
-    let rule = run
-        .root_failed_check()
-        .map_or(&run.rule, |check| &check.rule);
-    match (run.outcome, describe_rule(rule)) {
-        (RunOutcome::Pass, _) => String::new(),
-        (RunOutcome::Bug, Some(meaning)) => meaning.violation_headline.to_owned(),
+pub(crate) fn headline(run: &RunRecord) -> String {
+    match (run.verdict, describe_rule(run.root_rule())) {
+        (Verdict::Pass, _) => String::new(),
+        (Verdict::Bug, Some(meaning)) => meaning.violation_headline.to_owned(),
         _ => readable_verdict_message(run),
     }
 }
@@ -45,19 +42,16 @@ pub(crate) fn headline(run: &RunJson) -> String {
 /// Returns the verdict's message without the leading rule name, and with expectation keys replaced
 /// by descriptions.
 #[must_use]
-pub(crate) fn readable_verdict_message(run: &RunJson) -> String {
-    let head = format!("{}: ", run.rule);
+pub(crate) fn readable_verdict_message(run: &RunRecord) -> String {
+    let head = format!("{}: ", run.rule_name());
     let mut text = run
         .message
         .strip_prefix(&head)
         .unwrap_or(&run.message)
         .to_owned();
     for expect in &run.expects {
-        // Runs recorded by earlier releases use "wanted".
-        for word in ["expected", "wanted"] {
-            let raw = format!("{} {}, {word} {}", expect.what, expect.got, expect.wanted);
-            text = text.replace(&raw, &describe_missed(expect));
-        }
+        let raw = format!("{} {}, expected {}", expect.what, expect.got, expect.wanted);
+        text = text.replace(&raw, &describe_missed(expect));
     }
     explain_host_stall(&text).unwrap_or(text)
 }
@@ -116,19 +110,19 @@ mod tests {
             }),
             timing: zklab_scenario::spec::expect::Timing::Unmeasured,
         };
-        let mut run = RunJson {
-            outcome: RunOutcome::Inconclusive,
-            message: "host stall 300 ms > 100ms (no_writes_max 1219ms, wanted at most 1s)"
+        let mut run = RunRecord {
+            verdict: Verdict::Inconclusive,
+            message: "host stall 300 ms > 100ms (no_writes_max 1219ms, expected at most 1s)"
                 .to_owned(),
             expects: vec![expect("no_writes_max")],
-            ..RunJson::default()
+            ..RunRecord::default()
         };
         assert_eq!(
             headline(&run),
             "the host stalled for 300 ms, and timings are unreliable after a stall of more than 100 ms \
              (longest write pause: 1.22 s, expected at most 1 s)"
         );
-        (run.outcome, run.rule) = (RunOutcome::Bug, "logs".to_owned());
+        (run.verdict, run.rule) = (Verdict::Bug, Some("logs".to_owned()));
         run.message = "logs: at 0x5: they differ".to_owned();
         assert_eq!(headline(&run), "the servers' transaction logs differ");
         assert_eq!(readable_verdict_message(&run), "at 0x5: they differ");

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_ensemble::account::Account;
-use zklab_scenario::artifacts::read::{RecordedSample, RunData};
+use zklab_scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::record::Sample;
 
 use super::elections::{self, Election};
 
@@ -81,7 +82,7 @@ impl NodeDisplayState {
             | LabEventKind::NodeNotServing { .. }
             | LabEventKind::SteppedDown { .. }
             | LabEventKind::NodeRole { .. } => Some(Self::Joining),
-            LabEventKind::NodeServing { role, .. } => Some(Self::of_role(&role.to_string())),
+            LabEventKind::NodeServing { role, .. } => Some(Self::of_role(role)),
             LabEventKind::LeaderElected { .. } if event.src == EventSource::Wire => {
                 Some(Self::Leader)
             }
@@ -90,12 +91,12 @@ impl NodeDisplayState {
         }
     }
 
-    fn of_role(role: &str) -> Self {
+    fn of_role(role: Role) -> Self {
         match role {
-            "leader" | "standalone" => Self::Leader,
-            "observer" => Self::Observer,
-            "looking" => Self::Looking,
-            _ => Self::Follower,
+            Role::Leader | Role::Standalone => Self::Leader,
+            Role::Observer => Self::Observer,
+            Role::Looking => Self::Looking,
+            Role::Follower => Self::Follower,
         }
     }
 }
@@ -411,19 +412,19 @@ fn number_of(node: &str) -> u64 {
 /// Returns all nodes that appear in the run, sorted by number.
 fn nodes_of(run_dir: &RunData) -> Vec<String> {
     let of_events = run_dir.events.iter().map(LabEvent::node_name);
-    let of_samples = run_dir.samples.iter().map(|sample| sample.node.clone());
+    let of_samples = run_dir.samples.iter().map(|sample| sample.node.to_string());
     let named = of_events
         .chain(of_samples)
-        .chain(run_dir.run.servers.keys().cloned());
+        .chain(run_dir.run.servers.keys().map(ToString::to_string));
     let mut nodes: Vec<String> = named.filter(|node| !node.is_empty()).collect();
     nodes.sort_by(|a, b| number_of(a).cmp(&number_of(b)).then_with(|| a.cmp(b)));
     nodes.dedup();
     nodes
 }
 
-fn state_of_sample(sample: &RecordedSample) -> Option<NodeDisplayState> {
+fn state_of_sample(sample: &Sample) -> Option<NodeDisplayState> {
     match sample.state.as_str() {
-        "serving" => Some(NodeDisplayState::of_role(&sample.role)),
+        "serving" => sample.role.map(NodeDisplayState::of_role),
         "looking" => Some(NodeDisplayState::Looking),
         "paused" => Some(NodeDisplayState::Paused),
         "down" => Some(NodeDisplayState::Down),
@@ -449,7 +450,10 @@ fn lane(run_dir: &RunData, faults: &[FaultSpan], node: &str, end_us: u64) -> Tim
         .filter_map(|event| Some((event.t_us, NodeDisplayState::of_event(event)?)))
         .collect();
     if !has_feed {
-        let samples = run_dir.samples.iter().filter(|sample| sample.node == node);
+        let samples = run_dir
+            .samples
+            .iter()
+            .filter(|sample| sample.node.to_string() == node);
         changes.extend(samples.filter_map(|sample| Some((sample.t_us, state_of_sample(sample)?))));
         changes.sort_by_key(|(t_us, _)| *t_us);
     }
@@ -540,17 +544,20 @@ fn stalls(events: &[LabEvent]) -> Vec<HostStall> {
     events.iter().filter_map(stall).collect()
 }
 
-fn lags(samples: &[RecordedSample]) -> Vec<LagSeries> {
+fn lags(samples: &[Sample]) -> Vec<LagSeries> {
     let mut lags: Vec<LagSeries> = Vec::new();
     for sample in samples {
         let Some(lag) = sample.lag.and_then(|lag| u64::try_from(lag).ok()) else {
             continue;
         };
         let point = (sample.t_us, lag);
-        match lags.iter_mut().find(|lag| lag.node == sample.node) {
+        match lags
+            .iter_mut()
+            .find(|lag| lag.node == sample.node.to_string())
+        {
             Some(lag) => lag.points.push(point),
             None => lags.push(LagSeries {
-                node: sample.node.clone(),
+                node: sample.node.to_string(),
                 points: vec![point],
             }),
         }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::SessionId;
 use zklab_scenario::artifacts::load_series::LoadSeries;
-use zklab_scenario::artifacts::read::RunJson;
+use zklab_scenario::artifacts::record::RunRecord;
 
 use super::history_entry::{EntryKind, EntryOutcome, HistoryEntry};
 
@@ -181,7 +181,7 @@ impl WitnessEntry {
 /// Returns the witness of the check that explains a run's verdict, or else the writes that the
 /// verdict mentions.
 #[must_use]
-pub(crate) fn of_run(run: &RunJson, load: &LoadSeries) -> Vec<WitnessEntry> {
+pub(crate) fn of_run(run: &RunRecord, load: &LoadSeries) -> Vec<WitnessEntry> {
     let witness = run
         .root_failed_check()
         .map(|check| check.witness.as_slice());

@@ -7,7 +7,7 @@ use zklab_ensemble::account::{
     Account, Finding, IncidentStep, are_simultaneous, format_time, length_us,
 };
 use zklab_scenario::artifacts::load_series::LoadSeries;
-use zklab_scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use super::Printer;
 use crate::analysis::witness;
@@ -44,7 +44,7 @@ impl RowStyle {
     };
 
     /// Returns the style of a terminal. With `-v`, it has the times of day, if the run knows them.
-    pub(crate) fn of_terminal(out: &Printer, run: &RunJson) -> Self {
+    pub(crate) fn of_terminal(out: &Printer, run: &RunRecord) -> Self {
         Self {
             is_complete: out.verbose,
             start_unix_ms: Some(run.lab_start_unix_ms).filter(|ms| out.verbose && *ms > 0),
@@ -251,10 +251,9 @@ pub(crate) struct FailureAccount {
 
 impl FailureAccount {
     /// Returns `None` if the run has not failed, or has no account.
-    pub(crate) fn of(run: &RunJson) -> Option<Self> {
-        use RunOutcome::{Bug, Died, Missed};
+    pub(crate) fn of(run: &RunRecord) -> Option<Self> {
         let account = run.account.as_ref()?;
-        if !matches!(run.outcome, Bug | Died | Missed) {
+        if !run.verdict.is_failure() {
             return None;
         }
 
@@ -306,10 +305,10 @@ impl FailureAccount {
 }
 
 /// Returns the time within which a run has failed, if its evidence shows that.
-fn failure_period(run: &RunJson, account: &Account) -> Option<Range<u64>> {
+fn failure_period(run: &RunRecord, account: &Account) -> Option<Range<u64>> {
     let end_us = account.end_us;
-    match run.outcome {
-        RunOutcome::Bug => {
+    match run.verdict {
+        Verdict::Bug => {
             let witness = witness::of_run(run, &LoadSeries::default());
             let times_us = || witness.iter().filter_map(|entry| entry.from_us);
             let first_us = times_us().min()?;
@@ -319,7 +318,7 @@ fn failure_period(run: &RunJson, account: &Account) -> Option<Range<u64>> {
             let last_us = times_us().max().filter(|_| is_timed && witness.len() > 1);
             return Some(first_us..last_us.unwrap_or(end_us));
         }
-        RunOutcome::Died => {
+        Verdict::Died => {
             // A fault can excuse some of several exits.
             let crashes = || account.steps().filter(|step| step.is_crash);
             return Some(crashes().next()?.at_us..crashes().next_back()?.at_us);
@@ -331,7 +330,7 @@ fn failure_period(run: &RunJson, account: &Account) -> Option<Range<u64>> {
     match missed.find_period() {
         Some(find) => find(account),
         None if missed.what == "all serve" => account.convergence_period(),
-        None => run.program_failed_us.map(|us| us..us),
+        None => run.program_failed_us().map(|us| us..us),
     }
 }
 
@@ -376,7 +375,7 @@ mod tests {
     use super::*;
 
     /// Returns a run with one incident of 1 s every 10 s, each with an outage of up to 6 ms.
-    fn run_with(count: u64, mut run: Value) -> RunJson {
+    fn run_with(count: u64, mut run: Value) -> RunRecord {
         let incidents = (1..=count).map(|number| {
             let at_us = number * 10_000_000;
             let outage = json!({"from_us": at_us, "to_us": at_us + number % 7 * 1000});
@@ -387,7 +386,7 @@ mod tests {
         run["account"] = json!({"settings": ["forceSync=no"], "end_us": 100_000_000,
             "incidents": Vec::from_iter(incidents),
             "longest_write_pause_us": {"start": 20_000_100, "end": 20_900_000}});
-        RunJson::from_json(&run)
+        crate::report::run::tests::partial_record(run)
     }
 
     fn failure(run: Value) -> String {

@@ -1,7 +1,6 @@
 //! The run directory, which holds everything needed to analyze a run later.
 //!
-//! This module writes it from typed records. `read` and `load` parse it field by field, so that
-//! directories written by other versions can be read too.
+//! The same types write and read it. `upgrade` converts what an earlier release has saved.
 
 pub(crate) mod account;
 pub mod applications;
@@ -19,6 +18,7 @@ pub mod read;
 pub mod record;
 pub mod recovery;
 mod saved_plan;
+pub mod saved_record;
 pub mod timestamp;
 pub mod upgrade;
 pub(crate) mod write_pauses;
@@ -30,7 +30,8 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use zklab_base::error::{ErrorContext, LabError};
 
-use crate::artifacts::record::RunRecord;
+use self::record::RunRecord;
+use self::saved_record::SavedRecord;
 
 /// Handle for writing the files of a run directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,10 +87,11 @@ impl RunDir {
     /// # Errors
     /// Fails if the file is unreadable or invalid.
     pub fn record(&self) -> Result<RunRecord, LabError> {
-        let file = self.file("run.json");
-        let context = || format!("cannot read {}", file.display());
-        let text = fs::read(&file).doing(context)?;
-        serde_json::from_slice(&text).doing(context)
+        let SavedRecord { record, damage } = SavedRecord::read(&self.dir)?;
+        match damage {
+            Some(damage) => Err(LabError::usage(format!("{}: {damage}", self.dir.display()))),
+            None => Ok(record),
+        }
     }
 
     /// Writes a text file.

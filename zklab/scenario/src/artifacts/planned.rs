@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use zklab_ensemble::supervisor::protocol::HexSeed;
 
-use super::read::{RunJson, RunOutcome};
+use super::record::RunRecord;
 
 /// Number of a scenario's cases that reports list one by one if they have not started. The number
 /// of seeds has no limit.
@@ -46,23 +46,22 @@ impl PlannedScenario {
     /// Returns a report's entries for the cases that have not started. If there are many, the last
     /// entry stands for all the rest.
     #[must_use]
-    pub fn not_started_runs(&self) -> Vec<RunJson> {
+    pub fn not_started_runs(&self) -> Vec<RunRecord> {
         let listed = self.not_started().min(NOT_STARTED_LISTED_MAX);
         let width = self.servers.len() as u64;
 
         let mut runs = Vec::new();
         for index in self.started..self.started + listed {
             let server = &self.servers[(index % width) as usize];
-            runs.push(RunJson {
+            runs.push(RunRecord {
                 name: self.name.clone(),
                 file: self.file.clone(),
-                seed: HexSeed(self.first_seed.0.wrapping_add(index / width)).to_string(),
+                seed: HexSeed(self.first_seed.0.wrapping_add(index / width)),
                 server: server.server.clone(),
                 server_word: server.server_word.clone(),
-                outcome: RunOutcome::Interrupted,
                 message: "the run did not reach this case".to_owned(),
                 not_started: 1,
-                ..RunJson::default()
+                ..RunRecord::default()
             });
         }
 
@@ -101,7 +100,7 @@ mod tests {
                 assert_eq!(count, 2 * seeds - started);
                 assert!(runs.len() as u64 <= NOT_STARTED_LISTED_MAX);
                 if started == 3 {
-                    assert_eq!((&*runs[0].seed, &*runs[0].server), ("000008", "b"));
+                    assert_eq!((runs[0].seed.0, &*runs[0].server), (8, "b"));
                 }
             }
         }

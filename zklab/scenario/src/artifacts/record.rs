@@ -2,7 +2,6 @@
 //! and `samples.ndjson`.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -17,12 +16,31 @@ use super::checksums::FileChecksum;
 use super::omission::Omission;
 use super::planned::PlannedScenario;
 use super::recovery::Recovery;
+use super::saved_record;
 use crate::spec::expect::ExpectationResult;
 use crate::spec::{checks, matrix};
 
+/// Value of `file` in the `run.json` of a sweep's case.
+pub(crate) const SWEEP_FILE_PLACEHOLDER: &str = "(sweep)";
+
+/// Value of `file` in the report of a running lab, which has no scenario and no verdict.
+pub const LIVE_FILE_PLACEHOLDER: &str = "(running lab)";
+
 /// Result of a case.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    Default,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    strum::Display,
+    strum::IntoStaticStr,
+)]
 #[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum Verdict {
     /// All checks passed and all expectations were met.
     Pass,
@@ -39,11 +57,24 @@ pub enum Verdict {
     Died,
     /// A user program failed, although the ensemble violated no guarantee.
     Failed,
-    /// The run was interrupted.
+    /// The run has not reached a verdict.
+    #[default]
     Interrupted,
 }
 
 impl Verdict {
+    /// Returns true if an expectation was missed. A required user program also counts as one.
+    #[must_use]
+    pub fn is_miss(self) -> bool {
+        matches!(self, Self::Missed | Self::Failed)
+    }
+
+    /// Returns true for a verdict against the servers or the user's programs.
+    #[must_use]
+    pub fn is_failure(self) -> bool {
+        self.is_miss() || matches!(self, Self::Bug | Self::Died)
+    }
+
     /// Returns the exit status for this verdict.
     #[must_use]
     pub fn exit(self) -> Exit {
@@ -73,21 +104,6 @@ impl Verdict {
             Self::Bug => 6,
             Self::Interrupted => 7,
         }
-    }
-}
-
-impl fmt::Display for Verdict {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Pass => "pass",
-            Self::Bug => "bug",
-            Self::Missed => "missed",
-            Self::Inconclusive => "inconclusive",
-            Self::Environment => "environment",
-            Self::Died => "died",
-            Self::Failed => "failed",
-            Self::Interrupted => "interrupted",
-        })
     }
 }
 
@@ -198,6 +214,20 @@ pub fn root_cause_distance(rule: &str) -> u8 {
     checks::describe_rule(rule).map_or(checks::DEFAULT_RANK, |check| check.rank)
 }
 
+/// Ranks one of the failed `checks`; the lowest heads the verdict. A lost write is the worst harm,
+/// unless a partial multi on servers with equal logs can explain the write's wrong version.
+pub(crate) fn harm_rank(check: &CheckResult, checks: &[CheckResult]) -> u8 {
+    let has_failed = |rule| {
+        checks
+            .iter()
+            .any(|other| other.rule == rule && other.has_failed())
+    };
+    if check.rule == "acked-writes" && (has_failed("logs") || !has_failed("multi")) {
+        return 0;
+    }
+    1 + root_cause_distance(&check.rule)
+}
+
 /// Statistics of a run's workload.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LoadRecord {
@@ -251,7 +281,7 @@ pub struct ProgramResult {
 }
 
 /// Result of a case, as saved in `run.json`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
     /// Version of this format, 1.
     pub v: u32,
@@ -349,12 +379,118 @@ pub struct RunRecord {
     pub versions: BTreeMap<String, String>,
     /// Description of the host.
     pub machine: String,
-    /// The checksums of the directory's evidence, by relative path. Release 0.7 has none.
+    /// The checksums of the directory's evidence, by relative path.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub files: BTreeMap<String, FileChecksum>,
+    /// The signatures of the causes of a find.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub signatures: Vec<String>,
+    /// The note with which `--accept` accepted the find.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub accepted: Option<String>,
+    /// Number of cases that never started and that this record stands for. It is 0 for a real run.
+    #[serde(skip)]
+    pub not_started: u64,
 }
 
 impl RunRecord {
+    /// Returns the result as a title for reports.
+    pub fn title(&self) -> &'static str {
+        let is_command = |expect: &ExpectationResult| !expect.ok && expect.is_about_program();
+        if self.verdict.is_miss() && self.expects.iter().any(is_command) {
+            return "Test command failed";
+        }
+
+        match self.verdict {
+            _ if self.is_unsupported() => "Skipped",
+            _ if self.is_live() => "Running",
+            _ if self.not_started > 0 => "Not started",
+            _ if self.unfinished => "Unfinished",
+            _ if self.accepted.is_some() => "Accepted find",
+            Verdict::Pass => "Passed",
+            Verdict::Bug => "Server bug",
+            Verdict::Missed | Verdict::Failed => "Expectation not met",
+            Verdict::Inconclusive => "Inconclusive",
+            Verdict::Environment => "Environment problem",
+            Verdict::Died => "Server exited",
+            Verdict::Interrupted => "Unfinished",
+        }
+    }
+
+    /// Returns true if the case has started, but has not reached a verdict.
+    pub fn is_unfinished(&self) -> bool {
+        self.unfinished || self.verdict == Verdict::Interrupted && self.not_started == 0
+    }
+
+    /// Returns true for the report of a running lab.
+    pub fn is_live(&self) -> bool {
+        self.file == LIVE_FILE_PLACEHOLDER
+    }
+
+    pub(super) fn is_of_sweep(&self) -> bool {
+        self.file == SWEEP_FILE_PLACEHOLDER
+    }
+
+    /// Returns the seed in hexadecimal, or nothing for a running lab.
+    pub fn seed_text(&self) -> String {
+        if self.is_live() {
+            return String::new();
+        }
+        self.seed.to_string()
+    }
+
+    /// Returns the name of the violated rule, or nothing.
+    pub fn rule_name(&self) -> &str {
+        self.rule.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the kind of network, or nothing if the case did not run.
+    pub fn network(&self) -> &str {
+        if self.is_unsupported() { "" } else { &self.net }
+    }
+
+    /// Returns the statistics of the workload, if one ran.
+    pub fn workload(&self) -> Option<&LoadRecord> {
+        Some(&self.load).filter(|load| **load != LoadRecord::default())
+    }
+
+    /// Returns the user's programs that failed.
+    pub fn failed_programs(&self) -> impl Iterator<Item = &ProgramResult> {
+        self.programs.iter().filter(|program| !program.ok)
+    }
+
+    /// Returns when the first of the user's programs failed, in microseconds since the lab started.
+    pub fn program_failed_us(&self) -> Option<u64> {
+        let ends_us = self
+            .failed_programs()
+            .filter_map(|program| program.ended_us);
+        Some(ends_us.min()?.saturating_sub(self.lab_start_us))
+    }
+
+    /// Returns the failed checks: the worst harm first, and among equals the rule that the verdict
+    /// names.
+    pub fn failed_checks(&self) -> Vec<&CheckResult> {
+        let mut failed = Vec::from_iter(self.checks.iter().filter(|check| check.has_failed()));
+        failed.sort_by_key(|check| {
+            (
+                harm_rank(check, &self.checks),
+                check.rule != self.rule_name(),
+            )
+        });
+        failed
+    }
+
+    /// Returns the failed check that shows the worst harm.
+    pub fn root_failed_check(&self) -> Option<&CheckResult> {
+        self.failed_checks().into_iter().next()
+    }
+
+    /// Returns the rule whose violation shows the worst harm, or nothing.
+    pub fn root_rule(&self) -> &str {
+        self.root_failed_check()
+            .map_or(self.rule_name(), |check| &check.rule)
+    }
+
     /// Returns true if the case did not run because the host lacks a feature. Such a case has no
     /// run directory.
     pub fn is_unsupported(&self) -> bool {
@@ -431,25 +567,28 @@ pub struct Sample {
 /// The cases of one command and their results so far, as saved in `summary.json`. Each case is in
 /// `cases`, is in `unfinished_cases`, or has not started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Summary {
     /// Version of this format, 1.
     pub v: u32,
     /// The cases that `zklab run` has resolved at its start.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub planned: Vec<PlannedScenario>,
     /// What the arguments left out, and what the options overrode.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
     /// The value of `--inconclusive-as`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub inconclusive_as: Option<String>,
     /// The record of each finished case, without its checks, its account and its checksums.
+    #[serde(deserialize_with = "saved_record::deserialize_all")]
     pub cases: Vec<RunRecord>,
     /// The records of the cases that are running, or were cut short without a failure.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "saved_record::deserialize_all")]
     pub unfinished_cases: Vec<RunRecord>,
     /// The note of each find that `--accept` has accepted, by the `folder` of its record.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub accepted: BTreeMap<String, String>,
     /// Number of cases that passed.
     pub passed: usize,
@@ -458,21 +597,17 @@ pub struct Summary {
     /// Number of cases without a verdict: inconclusive ones, and those that the host cannot run.
     pub skipped: usize,
     /// Number of cases that were not run because the time budget was used up.
-    #[serde(default)]
     pub left_out: usize,
-    /// Number of the `unfinished_cases`. Release 0.8 has only this number.
-    #[serde(default)]
+    /// Number of the `unfinished_cases`.
     pub unfinished: usize,
     /// Number of planned cases that have not started, including those in `left_out`.
-    #[serde(default)]
     pub not_started: u64,
     /// Number of attempts that `--retries` has added.
-    #[serde(default)]
     pub retries: usize,
     /// Total duration, in milliseconds.
     pub ms: f64,
     /// Whether the command has not reached its end: it was interrupted or killed, or still runs.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub interrupted: bool,
 }
 

@@ -17,7 +17,9 @@ use zklab_ensemble::node::Settings;
 
 use super::availability::Availability;
 use super::facts::{self, RunFacts};
+use super::record::RunRecord;
 use crate::spec::expect::{LimitNumbers, LimitUnit};
+use crate::spec::setup::LabSetup;
 
 /// What a run directory contains, depending on the release that wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,15 +67,58 @@ pub(super) fn facts(facts: &mut RunFacts, format: RunFormat, canaries: Option<&A
     }
 }
 
-/// Converts the object in `run.json`, as far as reports need it.
+/// Converts the object in `run.json`.
 pub(super) fn run(run: &mut Value) {
     // Release 0.7 and earlier recorded only the servers' names.
-    if run["has_apache"].is_null()
-        && run["server"]
-            .as_str()
-            .is_some_and(|name| name.contains("Apache"))
-    {
+    let server = run["server"].as_str().unwrap_or_default();
+    if run["has_apache"].is_null() && server.contains("Apache") {
         run["has_apache"] = true.into();
+    }
+
+    convert_message(run);
+    elements_mut(run, "checks").for_each(convert_message);
+
+    for expect in elements_mut(run, "expects").filter(|expect| expect["numbers"].is_null()) {
+        let texts = expect["wanted"].as_str().zip(expect["got"].as_str());
+        if let Some(numbers) = texts.and_then(|(wanted, got)| limit_numbers(wanted, got)) {
+            expect["numbers"] = json!(numbers);
+        }
+    }
+}
+
+fn elements_mut<'a>(object: &'a mut Value, key: &str) -> impl Iterator<Item = &'a mut Value> {
+    let list = object.get_mut(key).and_then(Value::as_array_mut);
+    list.into_iter().flatten()
+}
+
+/// Rewords the message of a run or a check.
+fn convert_message(object: &mut Value) {
+    if let Some(Value::String(message)) = object.get_mut("message") {
+        *message = replace_data_dirs(message).replace(", wanted ", ", expected ");
+    }
+}
+
+/// Replaces each path of a node's data directory, which no longer exists, with the node's name.
+fn replace_data_dirs(text: &str) -> String {
+    let node = |word: &str| {
+        let (before, rest) = word.strip_prefix('/')?.rsplit_once("/data")?;
+        let name = before.rsplit('/').next()?;
+        let number = name.strip_prefix('n')?;
+        let is_node = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
+        (is_node && !rest.contains('/')).then(|| format!("{name}{rest}"))
+    };
+    let words = text.split(' ');
+    let words: Vec<String> = words
+        .map(|word| node(word).unwrap_or_else(|| word.to_owned()))
+        .collect();
+    words.join(" ")
+}
+
+/// Names the servers in the lab of a saved scenario. Up to release 0.7, only `run.json` had them.
+pub fn add_servers(setup: &mut LabSetup, record: &RunRecord) {
+    if setup.server.is_none() && setup.version_of.is_empty() {
+        setup.server = Some(record.server_word.clone());
+        setup.version_of = record.version_of.clone().into_iter().collect();
     }
 }
 
@@ -89,7 +134,7 @@ pub(super) fn scenario_header(line: &str) -> String {
 }
 
 /// Returns the numbers of a limit whose result has only texts, such as `1 to 3` or `at most 2s`.
-pub(super) fn limit_numbers(wanted: &str, got: &str) -> Option<LimitNumbers> {
+fn limit_numbers(wanted: &str, got: &str) -> Option<LimitNumbers> {
     let (minimum, maximum) = match Vec::from_iter(wanted.split(' '))[..] {
         ["at", "most", bound] | ["within", bound] => (None, Some(bound)),
         ["at", "least", bound] => (Some(bound), None),
@@ -310,6 +355,15 @@ fn zxid_events(events: &[LabEvent], samples: &[ZxidSample]) -> Vec<LabEvent> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn data_directories_become_node_names() {
+        let text = "at 0x1000000a0: /dev/shm/lab-1/n1/data has it and /x/n12/data, not /etc/data";
+        assert_eq!(
+            replace_data_dirs(text),
+            "at 0x1000000a0: n1 has it and n12, not /etc/data"
+        );
+    }
 
     #[test]
     fn saved_step_keeps_the_option_that_applied() {

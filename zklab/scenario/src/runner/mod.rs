@@ -65,9 +65,8 @@ use self::round::RoundOptions;
 pub use self::servers::ServerSelection;
 use self::test_options::TestOptions;
 use self::user_command::{ScratchDir, UserCommand, shell_join};
-use crate::artifacts::applications::ApplicationRecord;
 use crate::artifacts::facts::{Convergence, TreeComparison};
-use crate::artifacts::record::{LoadRecord, RunRecord, Verdict};
+use crate::artifacts::record::{RunRecord, Verdict};
 use crate::artifacts::{RunDir, checksums, copy_tree, timestamp};
 use crate::plan::Plan;
 use crate::spec::{builtin, checks};
@@ -301,16 +300,12 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
         file: plan.file.clone(),
         seed: plan.seed,
         started: timestamp::utc_timestamp(),
-        ms: 0.0,
         lab_start_us: start_us,
-        lab_start_unix_ms: 0,
         // A lab that starts replaces this with the name and version that its servers report.
         server: match case.servers.word.strip_prefix("apache:") {
             Some(release) => format!("{} {release}", case.servers.server.name()),
             None => case.servers.server.name().to_owned(),
         },
-        servers: BTreeMap::new(),
-        has_apache: None,
         server_word: case.servers.word.clone(),
         version_of: case
             .servers
@@ -318,35 +313,17 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
             .iter()
             .map(|(node, word, _)| (*node, word.clone()))
             .collect(),
-        unfinished: false,
-        spoiled_by_host: false,
-        earlier_attempts: Vec::new(),
         net: case.net.to_string(),
         nodes: plan.nodes,
         observers: plan.observers,
         verdict: Verdict::Pass,
-        exit: 0,
-        rule: None,
-        message: String::new(),
-        checks: Vec::new(),
-        expects: Vec::new(),
-        omissions: Vec::new(),
-        host_stall_max_ms: 0.0,
         host_stall_limit_ms: ms(case.stall_limit_us),
-        host_busy_percent: None,
-        load: LoadRecord::default(),
-        programs: Vec::new(),
-        recovery: None,
-        account: None,
-        applications: ApplicationRecord::default(),
-        faults: 0,
-        story: Vec::new(),
         repro,
         shrink,
         folder: case.folder.display().to_string(),
         versions: BTreeMap::from([("zklab".to_owned(), env!("CARGO_PKG_VERSION").to_owned())]),
         machine: describe_host(),
-        files: BTreeMap::new(),
+        ..RunRecord::default()
     }
 }
 

@@ -20,8 +20,8 @@ use super::injection::{Injection, describe};
 use super::plan::{self, Coverage};
 use super::queue::{CaseResults, FailedCase};
 use crate::artifacts::output;
-use crate::artifacts::read::SWEEP_FILE_PLACEHOLDER;
 use crate::artifacts::record::ProgramResult;
+use crate::artifacts::record::SWEEP_FILE_PLACEHOLDER;
 use crate::runner::service::VERIFICATION;
 use crate::{ExpectationResult, RunDir, RunRecord, Verdict, shell_join};
 

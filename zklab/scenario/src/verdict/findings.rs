@@ -2,7 +2,7 @@
 
 use super::excuses::{Excuse, is_spoiled_by_host};
 use crate::artifacts::omission::Omission;
-use crate::artifacts::read::harm_rank;
+use crate::artifacts::record::harm_rank;
 use crate::artifacts::record::{CheckResult, RunRecord, Verdict};
 use crate::spec::expect::{ExpectationResult, Period, Timing};
 

@@ -21,7 +21,8 @@ use serde::Deserialize;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
 use zklab_base::event::{EventSource, HexZxid};
 use zklab_scenario::CheckResult;
-use zklab_scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use zklab_scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use self::consequences::MissingTxns;
 use self::disk::SavedDisks;
@@ -168,8 +169,8 @@ impl RootCause {
     /// Analyzes a run. The result is empty unless a guarantee was violated or a server exited.
     #[must_use]
     pub(crate) fn of(run_dir: &RunData, timeline: &RunTimeline) -> Self {
-        match run_dir.run.outcome {
-            RunOutcome::Bug | RunOutcome::Died => Self::conclude(Evidence::of(run_dir, timeline)),
+        match run_dir.run.verdict {
+            Verdict::Bug | Verdict::Died => Self::conclude(Evidence::of(run_dir, timeline)),
             _ => Self::default(),
         }
     }
@@ -211,9 +212,9 @@ impl RootCause {
     }
 
     /// Names the worst harm, and then the server and the event that caused it.
-    pub(crate) fn headline(&self, run: &RunJson) -> String {
-        let harm = match run.outcome {
-            RunOutcome::Died if self.cause().is_some() => "a server went down".to_owned(),
+    pub(crate) fn headline(&self, run: &RunRecord) -> String {
+        let harm = match run.verdict {
+            Verdict::Died if self.cause().is_some() => "a server went down".to_owned(),
             _ => rule_text::headline(run),
         };
         match self.cause() {
@@ -354,12 +355,12 @@ impl RootCause {
         let run = &evidence.run_dir.run;
         let reordered = evidence.reordered_request();
         let mut others =
-            Vec::from_iter(reordered.map(|finding| (finding, run.rule == "session-fifo")));
+            Vec::from_iter(reordered.map(|finding| (finding, run.rule_name() == "session-fifo")));
         for node in &evidence.nodes {
             match exits::own_error(evidence, node) {
                 Ok(exit) => {
                     self.has_explained_exit |= exit.is_some();
-                    others.extend(exit.map(|finding| (finding, run.outcome == RunOutcome::Died)));
+                    others.extend(exit.map(|finding| (finding, run.verdict == Verdict::Died)));
                 }
                 Err(end) => self.evidence_end = self.evidence_end.take().or(Some(end)),
             }
@@ -424,11 +425,14 @@ impl<'a> Evidence<'a> {
     fn identify(&self, mut finding: Finding) -> Finding {
         let (run, mut events) = (&self.run_dir.run, self.run_dir.events.iter());
         if !events.any(|event| event.node_name() == finding.node && event.src == EventSource::Zkd)
-            && run.has_apache
+            && run.has_apache == Some(true)
         {
             finding.server.product = ServerProduct::Apache;
         }
-        finding.server.version = run.servers.get(&finding.node).cloned().unwrap_or_default();
+        finding.server.version = (finding.node.parse().ok())
+            .and_then(|node| run.servers.get(&node))
+            .cloned()
+            .unwrap_or_default();
         if run.lab_start_unix_ms > 0 {
             let ms = (run.lab_start_unix_ms + finding.at_us / 1000) % 86_400_000;
             let (hour, minute, second) =
@@ -459,7 +463,7 @@ impl<'a> Evidence<'a> {
         let points = self.disks.divergence_points().into_iter().filter(is_traced);
         let points = Vec::from_iter(points.map(|zxid| (zxid, None)));
 
-        let mut do_logs_matter = run.outcome == RunOutcome::Died;
+        let mut do_logs_matter = run.verdict == Verdict::Died;
         // No lost transaction explains an error.
         for check in run
             .failed_checks()
@@ -548,7 +552,7 @@ impl<'a> Evidence<'a> {
     /// Describes where the evidence ends, if none of the `followed` transactions shows a cause.
     fn describe_end(&self, followed: &[Zxid]) -> String {
         match followed {
-            _ if self.run_dir.run.outcome == RunOutcome::Died => {
+            _ if self.run_dir.run.verdict == Verdict::Died => {
                 "The run has no record of this exit".to_owned()
             }
             _ if self.run_dir.scope.is_none() || !self.protocol.has_messages() => {

@@ -52,7 +52,7 @@ impl TestRun {
 
     fn failing(mut self, verdict: &str, rule: &str, witness: Value) -> Self {
         let check = json!({"rule": rule, "verdict": "fail", "witness": witness});
-        self.run_dir.run = RunJson::from_json(&json!({
+        self.run_dir.run = crate::report::run::tests::partial_record(json!({
             "verdict": verdict, "rule": rule, "nodes": 3, "servers": {"n1": "", "n2": "", "n3": ""},
             "checks": Vec::from_iter((verdict == "bug").then_some(check)),
         }));

@@ -62,10 +62,7 @@ impl FailureIdentity {
 
     /// Returns true if the run has a verdict against the servers or the user's programs.
     pub(super) fn is_failure(&self) -> bool {
-        matches!(
-            self.verdict,
-            Verdict::Bug | Verdict::Died | Verdict::Missed | Verdict::Failed
-        )
+        self.verdict.is_failure()
     }
 
     /// Returns true if `attempt` has this verdict, and has it for the same reason.

@@ -9,6 +9,7 @@ use serde_json::Value;
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::LinkProfile;
 use zklab_net::links::NetKind;
+use zklab_scenario::artifacts::upgrade;
 use zklab_scenario::{Plan, RunDir, RunRecord, ServerSelection};
 
 use crate::cli::lab_options::LabArgs;
@@ -41,11 +42,7 @@ impl SavedRun {
         }
 
         let scenario = run_dir.scenario_with(&|lab| {
-            // Up to release 0.7, only `run.json` names the servers.
-            if lab.setup.server.is_none() && lab.setup.version_of.is_empty() {
-                lab.setup.server = Some(record.server_word.clone());
-                lab.setup.version_of = record.version_of.clone().into_iter().collect();
-            }
+            upgrade::add_servers(&mut lab.setup, &record);
             // A path as it was typed comes first, so that a moved project runs its own servers.
             if is_present(&record.server_word) {
                 lab.setup.server = Some(record.server_word.clone());
@@ -135,7 +132,6 @@ impl SavedRun {
 
     /// Notes if the original ran on servers that it had not started.
     fn note_foreign_servers(&mut self, run_dir: &RunDir) {
-        // A directory of release 0.6 or earlier has no facts.
         let facts = std::fs::read(run_dir.file("facts.json")).unwrap_or_default();
         let facts: Value = serde_json::from_slice(&facts).unwrap_or_default();
         if facts["setup"]["place"].is_object() {

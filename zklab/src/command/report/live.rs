@@ -10,12 +10,12 @@ use zklab_base::clock::now_us;
 use zklab_base::error::LabError;
 use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
-use zklab_scenario::artifacts::read::LIVE_FILE_PLACEHOLDER;
+use zklab_scenario::artifacts::record::{LIVE_FILE_PLACEHOLDER, RunRecord, Sample};
 use zklab_scenario::artifacts::timestamp::to_unix_ms;
 use zklab_scenario::runner::host_monitor::describe_host;
 
 use crate::command::{Context, events};
-use crate::report::run::{LoadSeries, RecordedSample, RunData, RunJson};
+use crate::report::run::{LoadSeries, RunData};
 
 /// Returns what has happened in the lab so far, in the form of a run. The account is complete, even
 /// if only the last `events_max` events are fetched.
@@ -33,30 +33,35 @@ pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, Lab
 
     let status: Status = context.request_supervisor(&Request::Status)?;
     // These samples extend the timeline to the present.
-    let samples = status.nodes.iter().map(|node| RecordedSample {
+    let samples = status.nodes.iter().map(|node| Sample {
         t_us: status.up_ms * 1000,
-        node: node.id.to_string(),
-        ..RecordedSample::default()
+        node: node.id,
+        state: String::new(),
+        role: None,
+        epoch: None,
+        zxid: None,
+        lag: None,
+        sessions: None,
     });
 
     Ok(RunData {
         events,
         samples: samples.collect(),
         load: last_workload(&info).unwrap_or_default(),
-        run: RunJson {
+        run: RunRecord {
             name: format!("lab {}", status.lab),
             file: LIVE_FILE_PLACEHOLDER.to_owned(),
             ms: status.up_ms as f64,
             lab_start_us: info.start_us,
             lab_start_unix_ms: to_unix_ms(info.start_us),
-            nodes: status.voters as u64,
-            observers: status.nodes.len().saturating_sub(status.voters) as u64,
+            nodes: status.voters as u8,
+            observers: status.nodes.len().saturating_sub(status.voters) as u8,
             message: describe_state(&status),
             account: Some(account),
             server: status.server,
             net: status.net,
             machine: describe_host(),
-            ..RunJson::default()
+            ..RunRecord::default()
         },
         ..RunData::default()
     })

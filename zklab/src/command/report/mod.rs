@@ -13,11 +13,12 @@ use super::Context;
 use crate::cli::ReportArgs;
 use crate::report::account::{self, FailureAccount, RowStyle};
 use crate::report::run::{
-    self, CaseEntry, CaseListing, InconclusiveMapping, ListedCase, RunData, RunIndex, RunJson,
-    RunOutcome, cause_of, compare, comparison, comparison_markdown, find, junit, markdown_of_cases,
-    page, table, write_index_as,
+    self, CaseEntry, CaseListing, InconclusiveMapping, ListedCase, RunData, RunIndex, cause_of,
+    compare, comparison, comparison_markdown, find, junit, markdown_of_cases, page, table,
+    write_index_as,
 };
 use crate::report::{Printer, format_uptime};
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 /// Default file name of a comparison report.
 const COMPARISON: &str = "comparison.html";
@@ -104,7 +105,7 @@ fn report_running_lab(context: &Context, args: &ReportArgs) -> Result<Exit, LabE
     Ok(Exit::Ok)
 }
 
-fn print_lab_account(out: &Printer, run: &RunJson) {
+fn print_lab_account(out: &Printer, run: &RunRecord) {
     let Some(account) = &run.account else {
         return;
     };
@@ -261,19 +262,19 @@ fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), La
     let run = &folder.run;
     let name = name.display().to_string();
     context.out.json(&json!({
-        "v": 1, "cmd": "report", "run": folder.dir.display().to_string(), "verdict": run.outcome.as_str(),
-        "rule": run.rule, "message": run.message, "html": name, "account": run.account,
+        "v": 1, "cmd": "report", "run": folder.dir.display().to_string(), "verdict": run.verdict,
+        "rule": run.rule_name(), "message": run.message, "html": name, "account": run.account,
     }));
 
     let paint = context.out.paint;
     let title = run.title();
-    let title = match run.outcome {
-        RunOutcome::Pass => paint.green(title),
-        RunOutcome::Bug | RunOutcome::Missed | RunOutcome::Died => paint.red(title),
+    let title = match run.verdict {
+        Verdict::Pass => paint.green(title),
+        Verdict::Bug | Verdict::Missed | Verdict::Failed | Verdict::Died => paint.red(title),
         _ => paint.yellow(title),
     };
-    let why = match run.outcome {
-        RunOutcome::Pass => String::new(),
+    let why = match run.verdict {
+        Verdict::Pass => String::new(),
         _ => format!(": {}", run.message),
     };
     let line = format!("{title}  {}/{}{why}  → {name}", run.name, run.seed);
@@ -287,7 +288,7 @@ fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), La
     Ok(())
 }
 
-fn print_run_account(out: &Printer, run: &RunJson) {
+fn print_run_account(out: &Printer, run: &RunRecord) {
     let Some(account) = &run.account else {
         return;
     };

@@ -85,9 +85,11 @@ LabError::usage(format!("--accept {}: {why}", file.display())).hint("write a [[b
             .or(analysis.evidence_end.as_ref().map(|_| UNKNOWN.to_owned()));
         let note = join_notes(&causes).filter(|_| other.is_none());
 
-        let mut saved = json!(record);
-        saved["signatures"] = json!(signatures);
-        saved["accepted"] = json!(note);
+        let saved = RunRecord {
+            signatures: signatures.clone(),
+            accepted: note.clone(),
+            ..record.clone()
+        };
         // A failure to write must not lose the verdict.
         let _ = RunDir::open(Path::new(&record.folder))
             .and_then(|dir| dir.write_json("run.json", &saved));

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
 
-use serde_json::json;
 use zklab_base::error::LabError;
 use zklab_scenario::artifacts::planned::PlannedScenario;
+use zklab_scenario::artifacts::saved_record::SavedRecord;
 use zklab_scenario::{Case, HostMonitor, RunDir, RunRecord, Verdict, shell_path};
 
 use super::workers::{SharedQueue, WorkerEvent, lock};
@@ -16,7 +16,7 @@ use crate::cli::run::{InconclusiveAs, KeepPolicy};
 use crate::command::queue::{CaseQueue, QueuedCase};
 use crate::command::{Context, interrupt, target_lab};
 use crate::report::Printer;
-use crate::report::run::{self as page, CaseEntry, InconclusiveMapping, RunJson};
+use crate::report::run::{self as page, CaseEntry, InconclusiveMapping};
 use crate::report::terminal::cases as report;
 use crate::report::terminal::progress::Progress;
 
@@ -204,11 +204,11 @@ pub(super) fn report_entry(
 ) -> CaseEntry {
     // `run.json` also has the signatures of a find.
     let run_dir = (!record.is_unsupported()).then(|| Path::new(&record.folder));
-    let saved = run_dir.and_then(|dir| page::read_run(dir).ok());
+    let saved = run_dir.and_then(|dir| Some(SavedRecord::read(dir).ok()?.with_command_output(dir)));
     let failed_dir = run_dir.filter(|_| record.verdict != Verdict::Pass);
 
     CaseEntry {
-        run: saved.unwrap_or_else(|| RunJson::from_json(&json!(record))),
+        run: saved.map_or_else(|| record.clone(), |saved| saved.record),
         report,
         cause: failed_dir.and_then(page::read_root_cause),
         inconclusive_as: InconclusiveMapping::from_option(

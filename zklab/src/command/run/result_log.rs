@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde_json::json;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_scenario::artifacts::planned::PlannedScenario;
@@ -18,7 +17,7 @@ use super::RunOptions;
 use super::staged_file::StagedFile;
 use crate::cli::run::InconclusiveAs;
 use crate::command::interrupt;
-use crate::report::run::{self as page, CaseEntry, RunJson, SUMMARY_FILE};
+use crate::report::run::{self as page, CaseEntry, SUMMARY_FILE};
 
 /// Minimum time between two saves for each full hundred of results, in microseconds. A save rewrites
 /// all results, and must not take a long run's time.
@@ -136,8 +135,7 @@ impl ResultLog {
 
     /// Returns the reports' entry of every case: finished, unfinished or not started.
     pub(in crate::command) fn entries(&self) -> Vec<CaseEntry> {
-        let unfinished = self.summary.unfinished_cases.iter();
-        let unfinished = unfinished.map(|record| RunJson::from_json(&json!(record)));
+        let unfinished = self.summary.unfinished_cases.iter().cloned();
         let planned = self.summary.planned.iter();
         let not_started = planned.flat_map(PlannedScenario::not_started_runs);
 

@@ -3,7 +3,8 @@
 
 use zklab_base::event::LabEventKind;
 use zklab_ensemble::node::secrets::conceal;
-use zklab_scenario::artifacts::read::{RecordedAction, RunData};
+use zklab_scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::record::ScheduleLine;
 use zklab_scenario::plan::{PlannedStep, StepTrigger};
 use zklab_scenario::spec::condition::WhenCondition;
 use zklab_scenario::{Plan, shell_path};
@@ -153,7 +154,7 @@ fn describe_trigger(step: &PlannedStep) -> String {
     }
 }
 
-fn describe_action(data: &RunData, action: &RecordedAction) -> String {
+fn describe_action(data: &RunData, action: &ScheduleLine) -> String {
     let words = Vec::from_iter(action.resolved.split(' '));
     let is_target = |word: &&str| {
         word.contains([':', '>'])
@@ -222,10 +223,10 @@ mod tests {
             ("heal net", "end all net faults"),
             ("halves style jam", "halves style jam"),
         ] {
-            let action = RecordedAction {
+            let action = ScheduleLine {
                 t_us: 0,
                 step: String::new(),
-                what: String::new(),
+                do_: String::new(),
                 resolved: resolved.to_owned(),
                 ok: true,
                 text: String::new(),

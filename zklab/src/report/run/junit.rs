@@ -10,7 +10,7 @@ use std::collections::{HashMap, HashSet};
 
 use zklab_scenario::artifacts::load_series::LoadSeries;
 use zklab_scenario::artifacts::omission::Omission;
-use zklab_scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 use zklab_scenario::spec::matrix;
 
 use super::describe_attempts;
@@ -22,7 +22,7 @@ use crate::report::markup::Markup;
 #[derive(Clone, Debug, Default)]
 pub struct CaseEntry {
     /// Contents of `run.json`.
-    pub run: RunJson,
+    pub run: RunRecord,
     /// Path of the run's HTML report, if it was kept.
     pub report: Option<String>,
     /// Root cause of the failure in one sentence, if it is known.
@@ -82,11 +82,11 @@ impl CaseEntry {
 
     /// Returns the verdict, or why the case has none.
     fn result_name(&self) -> &'static str {
-        match self.run.outcome {
-            _ if self.run.is_unsupported => "unsupported",
+        match self.run.verdict {
+            _ if self.run.is_unsupported() => "unsupported",
             _ if self.run.not_started > 0 => "not started",
-            RunOutcome::Interrupted => "unfinished",
-            outcome => outcome.as_str(),
+            Verdict::Interrupted => "unfinished",
+            verdict => verdict.into(),
         }
     }
 
@@ -101,57 +101,48 @@ impl CaseEntry {
             }
         };
 
-        match run.outcome {
-            _ if !run.accepted.is_empty() => {
-                Some(("skipped", "", format!("accepted: {}", run.accepted)))
-            }
-            RunOutcome::Pass => None,
-            RunOutcome::Bug => {
-                let rule = if run.rule.is_empty() {
-                    "bug"
-                } else {
-                    &run.rule
-                };
+        if let Some(note) = &run.accepted {
+            return Some(("skipped", "", format!("accepted: {note}")));
+        }
+        match run.verdict {
+            Verdict::Pass => None,
+            Verdict::Bug => {
+                let rule = run.rule.as_deref().unwrap_or("bug");
                 Some((
                     "failure",
                     rule,
                     or(&run.message, "a consistency guarantee was violated"),
                 ))
             }
-            RunOutcome::Missed => Some((
+            Verdict::Missed | Verdict::Failed => Some((
                 "failure",
                 "expectation",
                 or(&run.message, "an expectation was not met"),
             )),
-            RunOutcome::Died => Some((
+            Verdict::Died => Some((
                 "failure",
                 "node-died",
                 or(&run.message, "a server exited unexpectedly"),
             )),
-            RunOutcome::Environment => Some((
+            Verdict::Environment => Some((
                 "error",
                 "env",
                 or(&run.message, "the ensemble could not be started"),
             )),
             // A job that reads only this file must not take a cancelled run for a green one.
-            RunOutcome::Interrupted if run.not_started == 0 => {
+            Verdict::Interrupted if run.not_started == 0 => {
                 let why = or(&run.message, "the run was stopped");
                 Some(("error", "interrupted", format!("unfinished: {why}")))
             }
-            RunOutcome::Inconclusive | RunOutcome::Interrupted => {
+            Verdict::Inconclusive | Verdict::Interrupted => {
                 let why = or(&run.message, &host_stall_text(run));
                 let kind = self.result_name();
-                let has_finished = run.outcome == RunOutcome::Inconclusive && !run.is_unfinished();
+                let has_finished = run.verdict == Verdict::Inconclusive && !run.is_unfinished();
                 if has_finished && self.inconclusive_as == InconclusiveMapping::Failed {
                     return Some(("failure", kind, why));
                 }
                 Some(("skipped", "", format!("{kind}: {why}")))
             }
-            RunOutcome::Unknown => Some((
-                "error",
-                "no-verdict",
-                or(&run.message, "there is no verdict"),
-            )),
         }
     }
 
@@ -162,16 +153,16 @@ impl CaseEntry {
     fn properties(&self) -> Vec<(&'static str, String)> {
         let run = &self.run;
         let mut properties = vec![
-            ("seed", run.seed.clone()),
+            ("seed", run.seed_text()),
             ("server", run.server.clone()),
-            ("net", run.net.clone()),
+            ("net", run.network().to_owned()),
             ("verdict", self.result_name().to_owned()),
             ("signature", run.signatures.join(" ")),
             ("repro", run.repro.clone()),
             ("report", self.report.clone().unwrap_or_default()),
             ("host_stall_max_ms", format!("{:.1}", run.host_stall_max_ms)),
         ];
-        if let Some(pause_ms) = run.load.as_ref().and_then(|load| load.write_pause_ms()) {
+        if let Some(pause_ms) = run.load.write_pause_ms() {
             properties.push(("no_writes_max_ms", format!("{pause_ms:.1}")));
         }
         if let Some(recovery) = &run.recovery {
@@ -207,7 +198,7 @@ impl CaseEntry {
             ));
         }
 
-        for program in &run.failed_programs {
+        for program in run.failed_programs() {
             lines.push(format!(
                 "last output of `{}` ({}):",
                 program.command, program.end
@@ -218,7 +209,7 @@ impl CaseEntry {
         lines.extend(Omission::describe_beyond(&run.omissions, ""));
         lines.extend(describe_attempts(&run.earlier_attempts));
 
-        if run.outcome != RunOutcome::Pass {
+        if run.verdict != Verdict::Pass {
             for (word, text) in [("reproduce", &run.repro), ("minimize", &run.shrink)] {
                 if !text.is_empty() {
                     lines.push(format!("{word}: {text}"));
@@ -229,7 +220,7 @@ impl CaseEntry {
     }
 }
 
-fn host_stall_text(run: &RunJson) -> String {
+fn host_stall_text(run: &RunRecord) -> String {
     format!(
         "host stall {:.0} ms > margin {:.0} ms",
         run.host_stall_max_ms, run.host_stall_limit_ms
@@ -241,7 +232,7 @@ fn host_stall_text(run: &RunJson) -> String {
 #[must_use]
 pub fn junit(cases: &[CaseEntry]) -> String {
     let mut all: Vec<&CaseEntry> = cases.iter().collect();
-    all.sort_by_key(|&case| (case.suite(), &case.run.seed, &case.run.server_word));
+    all.sort_by_key(|&case| (case.suite(), case.run.seed.0, &case.run.server_word));
 
     let mut counts: HashMap<String, usize> = HashMap::new();
     let mut xml = Markup::default();
@@ -338,10 +329,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::report::run::tests::partial_record;
 
     fn case(value: &serde_json::Value) -> CaseEntry {
         CaseEntry {
-            run: RunJson::from_json(value),
+            run: partial_record(value.clone()),
             report: Some("runs/x/report.html".to_owned()),
             cause: None,
             inconclusive_as: InconclusiveMapping::Skipped,
@@ -452,7 +444,7 @@ mod tests {
         let mut later = cases();
         later.reverse();
         for case in &mut later {
-            case.run.seed.replace_range(..2, "11");
+            case.run.seed.0 -= 0x7e_0000;
             case.run.server = "zkd 9.9.9".to_owned();
             case.run.server_word = "/builds/17/zkd".to_owned();
         }

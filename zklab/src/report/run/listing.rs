@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
-use serde_json::Value;
 use zklab_base::error::LabError;
 use zklab_scenario::artifacts::planned::PlannedScenario;
-use zklab_scenario::artifacts::read::{RunData, RunJson, find, read_run};
+use zklab_scenario::artifacts::read::{RunData, find};
+use zklab_scenario::artifacts::record::{RunRecord, Summary};
+use zklab_scenario::artifacts::saved_record::SavedRecord;
 
 use super::InconclusiveMapping;
 
@@ -29,7 +29,7 @@ pub(crate) struct ListedCase {
     /// The case's run directory, if it was kept.
     pub(crate) dir: Option<PathBuf>,
     /// The result according to the summary. It is `None` if the directory has that result.
-    summarized: Option<RunJson>,
+    summarized: Option<RunRecord>,
     pub(crate) mapping: InconclusiveMapping,
 }
 
@@ -101,14 +101,14 @@ impl CaseListing {
 
         let summary = self.read_summary(dir);
         if let Some(summary) = &summary {
-            self.is_interrupted |= depth == DEPTH_MAX && summary["interrupted"] == true;
+            self.is_interrupted |= depth == DEPTH_MAX && summary.interrupted;
             self.add_summary(dir, summary);
-            // Release 0.8 has no plan, and does not list the cases that it has not finished.
-            if summary["planned"].is_array() {
+            // A summary with a plan accounts for every case.
+            if !summary.planned.is_empty() {
                 return Ok(true);
             }
         }
-        if dir.join("run.json").is_file() || read_run(dir).is_ok() {
+        if dir.join("run.json").is_file() || SavedRecord::read(dir).is_ok() {
             self.run_dirs.push(dir.to_owned());
             return Ok(true);
         }
@@ -122,10 +122,11 @@ impl CaseListing {
         Ok(has_results)
     }
 
-    fn read_summary(&mut self, dir: &Path) -> Option<Value> {
+    fn read_summary(&mut self, dir: &Path) -> Option<Summary> {
         let file = dir.join(SUMMARY_FILE);
-        match serde_json::from_slice::<Value>(&fs::read(&file).ok()?) {
-            Ok(summary) => Some(summary).filter(|summary| summary["cases"].is_array()),
+        match serde_json::from_slice::<Summary>(&fs::read(&file).ok()?) {
+            // Another program's file of that name has no version.
+            Ok(summary) => Some(summary).filter(|summary| summary.v > 0),
             Err(error) => {
                 self.notes.push(format!(
                     "{} is damaged ({error}), so the cases without a directory are missing",
@@ -137,34 +138,34 @@ impl CaseListing {
     }
 
     /// Adds the cases of the summary in `home`.
-    fn add_summary(&mut self, home: &Path, summary: &Value) {
-        let mapping = InconclusiveMapping::from_option(summary["inconclusive_as"].as_str());
-        for key in ["cases", "unfinished_cases"] {
-            for record in summary[key].as_array().into_iter().flatten() {
-                let folder = record["folder"].as_str().unwrap_or_default();
-                let mut run = RunJson::from_json(record);
-                if let Some(note) = summary["accepted"][folder].as_str() {
-                    note.clone_into(&mut run.accepted);
-                }
+    fn add_summary(&mut self, home: &Path, summary: &Summary) {
+        let mapping = InconclusiveMapping::from_option(summary.inconclusive_as.as_deref());
+        for record in summary.cases.iter().chain(&summary.unfinished_cases) {
+            let run = RunRecord {
+                accepted: summary.accepted.get(&record.folder).cloned(),
+                ..record.clone()
+            };
 
-                // A killed command leaves a directory that it was still writing or deleting. An
-                // interrupted case can also write its directory after the last summary.
-                let (dir, saved) = locate(home, folder).unzip();
-                let is_complete = saved.is_some_and(|saved| {
-                    !saved.started.is_empty()
-                        && saved.is_unfinished() == run.is_unfinished()
-                        && (!run.is_unfinished() || saved.message == run.message)
-                });
-                self.cases.push(ListedCase {
-                    dir: dir.filter(|_| is_complete || run.is_unfinished()),
-                    summarized: (!is_complete).then_some(run),
-                    mapping,
-                });
-            }
+            // A killed command leaves a directory that it was still writing or deleting. An
+            // interrupted case can also write its directory after the last summary.
+            let (dir, saved) = locate(home, &run.folder).unzip();
+            let is_complete = saved.is_some_and(|saved| {
+                !saved.started.is_empty()
+                    && saved.is_unfinished() == run.is_unfinished()
+                    && (!run.is_unfinished() || saved.message == run.message)
+            });
+            self.cases.push(ListedCase {
+                dir: dir.filter(|_| is_complete || run.is_unfinished()),
+                summarized: (!is_complete).then_some(run),
+                mapping,
+            });
         }
 
-        let planned = Vec::<PlannedScenario>::deserialize(&summary["planned"]).unwrap_or_default();
-        for run in planned.iter().flat_map(PlannedScenario::not_started_runs) {
+        for run in summary
+            .planned
+            .iter()
+            .flat_map(PlannedScenario::not_started_runs)
+        {
             self.cases.push(ListedCase {
                 dir: None,
                 summarized: Some(run),
@@ -172,9 +173,9 @@ impl CaseListing {
             });
         }
 
-        for note in Vec::<String>::deserialize(&summary["notes"]).unwrap_or_default() {
-            if !self.notes.contains(&note) {
-                self.notes.push(note);
+        for note in &summary.notes {
+            if !self.notes.contains(note) {
+                self.notes.push(note.clone());
             }
         }
     }
@@ -182,12 +183,12 @@ impl CaseListing {
 
 /// Returns the directory and the result of a case of the summary in `home`, wherever the results
 /// have been moved. `folder` is the path that the directory had during the run.
-fn locate(home: &Path, folder: &str) -> Option<(PathBuf, RunJson)> {
+fn locate(home: &Path, folder: &str) -> Option<(PathBuf, RunRecord)> {
     let name = Path::new(folder).file_name()?;
     // A single case uses the summary's directory, and the rounds of `chaos` are next to it.
     let candidates = [home.join(name), home.to_owned(), home.with_file_name(name)];
     candidates.into_iter().find_map(|dir| {
-        let run = read_run(&dir).ok()?;
+        let run = SavedRecord::read(&dir).ok()?.record;
         Some((dir, run))
     })
 }

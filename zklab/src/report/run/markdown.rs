@@ -2,8 +2,9 @@
 //! table.
 
 use zklab_ensemble::account::{Account, format_time};
-use zklab_scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::ProgramResult;
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 use zklab_scenario::artifacts::recovery::Recovery;
 
 use super::html::{ComparisonRow, rows, titles};
@@ -59,7 +60,7 @@ pub(crate) fn markdown_of_cases(
 
     text += "| verdict | scenario | seed | server | longest write pause | elections | convergence \
              | reason |\n|---|---|---|---|---|---|---|---|\n";
-    let are_pending_together = |first: &RunJson, second: &RunJson| {
+    let are_pending_together = |first: &RunRecord, second: &RunRecord| {
         first.not_started > 0 && second.not_started > 0 && first.file == second.file
     };
     for group in cases.chunk_by(|first, second| are_pending_together(&first.0.run, &second.0.run)) {
@@ -74,7 +75,7 @@ pub(crate) fn markdown_of_cases(
     for (data, _) in cases {
         let run = &data.run;
         text.push_str(&applications(data));
-        if run.outcome != RunOutcome::Pass && !run.is_unsupported && run.not_started == 0 {
+        if run.verdict != Verdict::Pass && !run.is_unsupported() && run.not_started == 0 {
             text.push_str(&failure_details(data));
         }
     }
@@ -86,18 +87,18 @@ pub(crate) fn markdown_of_cases(
     text
 }
 
-fn table_row(run: &RunJson, mapping: InconclusiveMapping, reason: &str) -> String {
-    let mark = match run.outcome {
-        _ if !run.accepted.is_empty() => "⚠️",
+fn table_row(run: &RunRecord, mapping: InconclusiveMapping, reason: &str) -> String {
+    let mark = match run.verdict {
+        _ if run.accepted.is_some() => "⚠️",
         _ if run.not_started > 0 || run.is_unfinished() => "⏹️",
-        RunOutcome::Pass => "✅",
-        RunOutcome::Inconclusive if mapping == InconclusiveMapping::Failed => "❌",
-        RunOutcome::Inconclusive if run.is_unsupported => "⏭️",
-        RunOutcome::Inconclusive => "⚪",
+        Verdict::Pass => "✅",
+        Verdict::Inconclusive if mapping == InconclusiveMapping::Failed => "❌",
+        Verdict::Inconclusive if run.is_unsupported() => "⏭️",
+        Verdict::Inconclusive => "⚪",
         _ => "❌",
     };
 
-    let pause_ms = run.load.as_ref().and_then(|load| load.write_pause_ms());
+    let pause_ms = run.load.write_pause_ms();
     let gap = pause_ms.map_or("–".to_owned(), format_ms);
     let recovery =
         |describe: fn(&Recovery) -> String| run.recovery.as_ref().map_or("–".to_owned(), describe);
@@ -108,7 +109,7 @@ fn table_row(run: &RunJson, mapping: InconclusiveMapping, reason: &str) -> Strin
         "| {mark} {} | {} | {} | {} | {gap} | {} | {} | {} |\n",
         run.title(),
         cell(&run.name),
-        cell(&run.seed),
+        run.seed_text(),
         cell(&run.server),
         recovery(Recovery::describe_elections),
         recovery(Recovery::describe_convergence),
@@ -123,7 +124,7 @@ fn totals(cases: &[(&RunData, InconclusiveMapping)]) -> String {
         totals.add(&data.run, *mapping);
     }
 
-    match describe_networks(cases.iter().map(|(data, _)| data.run.net.as_str())) {
+    match describe_networks(cases.iter().map(|(data, _)| data.run.network())) {
         Some(network) => format!("**{totals}**, {}", cell(&network)),
         None => format!("**{totals}**"),
     }
@@ -205,8 +206,8 @@ fn failure_details(run_dir: &RunData) -> String {
         cell(&run.name),
         run.seed
     );
-    if !run.rule.is_empty() {
-        text.push_str(&format!("**{}** ", cell(&run.rule)));
+    if let Some(rule) = &run.rule {
+        text.push_str(&format!("**{}** ", cell(rule)));
     }
     text.push_str(&format!("{}\n\n", cell(&run.message)));
     if let Some(failure) = FailureAccount::of(run) {
@@ -218,7 +219,7 @@ fn failure_details(run_dir: &RunData) -> String {
             text += &format!("{}\n\n", cell(&capitalize(settings)));
         }
     }
-    if let Some(meaning) = rule_text::describe_rule(&run.rule) {
+    if let Some(meaning) = rule_text::describe_rule(run.rule_name()) {
         text.push_str(&format!("Guarantee: {}\n\n", meaning.guarantee));
     }
 
@@ -231,8 +232,8 @@ fn failure_details(run_dir: &RunData) -> String {
             signature.unwrap_or_default()
         );
     }
-    if !run.accepted.is_empty() {
-        text.push_str(&format!("Accepted: {}\n\n", cell(&run.accepted)));
+    if let Some(note) = &run.accepted {
+        text.push_str(&format!("Accepted: {}\n\n", cell(note)));
     }
 
     let proofs = witness::of_run(run, &run_dir.load);
@@ -248,7 +249,7 @@ fn failure_details(run_dir: &RunData) -> String {
         ));
     }
 
-    text.extend(run.failed_programs.iter().map(last_output));
+    text.extend(run.failed_programs().map(last_output));
 
     for (word, command) in [("Reproduce", &run.repro), ("Minimize", &run.shrink)] {
         if !command.is_empty() {

@@ -12,7 +12,7 @@ mod listing;
 mod markdown;
 mod table;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod totals;
 
 use std::collections::BTreeSet;
@@ -20,9 +20,7 @@ use std::path::{Path, PathBuf};
 
 use zklab_base::error::{ErrorContext, LabError};
 pub use zklab_scenario::artifacts::load_series::{LoadSeries, TimeBucket, WriteGap};
-pub use zklab_scenario::artifacts::read::{
-    RecordedAction, RecordedSample, RunData, RunJson, RunOutcome, find, read_run,
-};
+pub use zklab_scenario::artifacts::read::{RunData, find};
 use zklab_scenario::sweep::SweepOutcome;
 use zklab_scenario::{RunRecord, Verdict};
 

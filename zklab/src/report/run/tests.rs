@@ -15,6 +15,32 @@ fn failing() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/report/failing")
 }
 
+/// Returns the record of a run that has a directory, from some of its fields.
+pub(crate) fn partial_record(mut fields: serde_json::Value) -> RunRecord {
+    let fill = |object: &mut serde_json::Value, defaults: serde_json::Value| {
+        for (key, value) in defaults.as_object().unwrap() {
+            object
+                .as_object_mut()
+                .unwrap()
+                .entry(key)
+                .or_insert(value.clone());
+        }
+    };
+    fill(&mut fields, json!({"folder": "runs/x"}));
+    fill(&mut fields, json!(RunRecord::default()));
+    fill(&mut fields["load"], json!(RunRecord::default().load));
+    for check in fields["checks"].as_array_mut().unwrap() {
+        fill(
+            check,
+            json!({"count": 0, "ms": 0, "message": "", "witness": []}),
+        );
+    }
+
+    let saved = zklab_scenario::artifacts::saved_record::SavedRecord::from_json(fields);
+    assert_eq!(saved.damage, None);
+    saved.record
+}
+
 /// Asserts that every element is closed, in the right order.
 #[track_caller]
 fn assert_well_formed(page: &str) {
@@ -95,7 +121,7 @@ fn report_lists_all_violations_and_traces_the_write() {
     third.message = "no event for /a".to_owned();
     third.witness = vec![write];
     folder.run.checks = vec![first, third, second];
-    folder.run.rule = "acked-writes".to_owned();
+    folder.run.rule = Some("acked-writes".to_owned());
     let text = page(&folder);
     assert_well_formed(&text);
     for wanted in [
@@ -225,7 +251,8 @@ fn nearly_empty_run_directory_has_a_report() {
     fs::write(dir.path().join("run.json"), "{}").unwrap();
     let text = page(&RunData::read(dir.path()).unwrap());
     assert_well_formed(&text);
-    assert!(text.contains("No verdict"));
+    assert!(text.contains("Why there is no verdict"));
+    assert!(text.contains("run.json is damaged: missing field"));
     assert!(text.contains("events.ndjson is missing from the run directory"));
     assert!(!text.contains("<h2>Timeline"), "there is nothing to draw");
 }
@@ -250,7 +277,7 @@ fn file_contents_are_always_escaped() {
     let op = json!({"k": "op", "id": 1, "c": 1, "op": "get", "path": evil, "t0": 5, "t1": 9, "out": "ok"});
     let run = json!({"name": evil, "seed": evil, "server": evil, "servers": {evil: evil}, "verdict": "bug",
         "rule": evil, "message": evil, "repro": evil, "machine": evil,
-        "checks": [{"rule": evil, "verdict": "fail", "message": evil, "witness": [op]}],
+        "checks": [{"rule": evil, "verdict": "fail", "count": 1, "ms": 1, "message": evil, "witness": [op]}],
         "expects": [{"what": evil, "wanted": evil, "got": evil, "ok": false}]});
     fs::write(dir.path().join("run.json"), run.to_string()).unwrap();
     let event = |t_us: u64, rest: serde_json::Value| {
@@ -278,7 +305,7 @@ fn file_contents_are_always_escaped() {
         folder
             .notes
             .iter()
-            .any(|note| note.starts_with("left out 1 of the events"))
+            .any(|note| note.starts_with("left out 1 of the lines in events"))
     );
     for text in [page(&folder), compare(&[folder.clone(), folder.clone()])] {
         assert_well_formed(&text);
@@ -325,7 +352,7 @@ fn compares_two_runs() {
     let one = RunData::read(&failing()).unwrap();
     let mut other = one.clone();
     other.run.server = "apache 3.8.0".to_owned();
-    other.run.outcome = RunOutcome::Pass;
+    other.run.verdict = Verdict::Pass;
     let folders = [one, other];
     let text = compare(&folders);
     assert_well_formed(&text);
@@ -482,7 +509,7 @@ fn run_with_failovers(failovers: &[(u64, u64)], is_live: bool) -> RunData {
         ..RunData::default()
     };
     if is_live {
-        data.run.file = zklab_scenario::artifacts::read::LIVE_FILE_PLACEHOLDER.to_owned();
+        data.run.file = zklab_scenario::artifacts::record::LIVE_FILE_PLACEHOLDER.to_owned();
     }
     data
 }

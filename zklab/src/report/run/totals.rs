@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use zklab_scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use super::InconclusiveMapping;
 
@@ -24,25 +24,25 @@ pub(crate) struct Totals {
 
 impl Totals {
     /// Counts one entry of a report.
-    pub(super) fn add(&mut self, run: &RunJson, mapping: InconclusiveMapping) {
+    pub(super) fn add(&mut self, run: &RunRecord, mapping: InconclusiveMapping) {
         self.retries += run.earlier_attempts.len();
-        match run.outcome {
+        match run.verdict {
             _ if run.not_started > 0 => {
                 self.not_started = self.not_started.saturating_add(run.not_started);
             }
             _ if run.is_unfinished() => self.unfinished += 1,
-            _ if !run.accepted.is_empty() => self.accepted += 1,
-            RunOutcome::Pass => self.passed += 1,
-            RunOutcome::Inconclusive if mapping == InconclusiveMapping::Failed => {
+            _ if run.accepted.is_some() => self.accepted += 1,
+            Verdict::Pass => self.passed += 1,
+            Verdict::Inconclusive if mapping == InconclusiveMapping::Failed => {
                 self.failed += 1;
-                self.counted_inconclusive += usize::from(!run.is_unsupported);
+                self.counted_inconclusive += usize::from(!run.is_unsupported());
             }
-            RunOutcome::Inconclusive if run.is_unsupported => self.skipped += 1,
-            RunOutcome::Inconclusive if mapping == InconclusiveMapping::Passed => {
+            Verdict::Inconclusive if run.is_unsupported() => self.skipped += 1,
+            Verdict::Inconclusive if mapping == InconclusiveMapping::Passed => {
                 self.passed += 1;
                 self.counted_inconclusive += 1;
             }
-            RunOutcome::Inconclusive => self.inconclusive += 1,
+            Verdict::Inconclusive => self.inconclusive += 1,
             _ => self.failed += 1,
         }
     }

@@ -11,7 +11,7 @@ use zklab_scenario::{Plan, RunRecord, Verdict, shell_path};
 
 use crate::analysis::root_cause::RootCause;
 use crate::report::account::FailureAccount;
-use crate::report::run::{self, LoadSeries, RunData, RunJson, Totals, WitnessEntry};
+use crate::report::run::{self, LoadSeries, RunData, Totals, WitnessEntry};
 use crate::report::{Printer, format_ms, takeover};
 
 /// Maximum number of faults listed for a failed case. The run directory has all of them.
@@ -206,16 +206,15 @@ fn failed(
         Some(_) => out.paint.yellow("ACCEPTED"),
         None => out.paint.red("FAIL"),
     };
-    let run = RunJson::from_json(&json!(record));
     if analysis.cause_text().is_none() {
         out.sentence(&format!("  {word} {label}  {why}"), 9);
     } else {
-        let headline = analysis.headline(&run);
+        let headline = analysis.headline(record);
         out.sentence(&format!("  {word} {label}  {headline}"), 9);
         out.sentence(&format!("       {why}"), 9);
     }
 
-    if let Some(failure) = FailureAccount::of(&run) {
+    if let Some(failure) = FailureAccount::of(record) {
         out.line(&failure.terminal_lines(out, 7).join("\n"));
     }
     for (text, signature) in analysis.causes() {

@@ -21,7 +21,7 @@ use zklab_scenario::{Case, RunRecord, Verdict};
 
 use super::test_failure::FailureContext;
 use crate::report::account::FailureAccount;
-use crate::report::run::{ElectionOutcome, RunData, RunJson, RunTimeline};
+use crate::report::run::{ElectionOutcome, RunData, RunTimeline};
 use crate::report::{Printer, format_ms, takeover};
 
 /// An election that produced a leader.
@@ -226,7 +226,7 @@ pub(crate) fn print_result(
     } else {
         print_programs(out, record, summary);
         print_ensemble(out, record, summary);
-        let failure = FailureAccount::of(&RunJson::from_json(&json!(record)));
+        let failure = FailureAccount::of(record);
         if let Some(failure) = failure {
             out.stderr_line(&failure.terminal_lines(out, 5).join("\n"));
         }

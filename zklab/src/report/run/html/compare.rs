@@ -2,7 +2,8 @@
 
 use zklab_scenario::LoadRecord;
 use zklab_scenario::artifacts::availability::{Availability, FIGURE_TITLES};
-use zklab_scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use zklab_scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use super::{end, format_duration, timeline};
 use crate::analysis::elections::ElectionOutcome;
@@ -30,8 +31,8 @@ pub struct ComparisonRow {
 pub(in crate::report::run) fn titles(runs: &[RunData]) -> Vec<String> {
     let title = |folder: &RunData| {
         let run = &folder.run;
-        let parts = [run.server.as_str(), run.seed.as_str()].into_iter();
-        let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
+        let mut parts = vec![run.server.clone(), run.seed_text()];
+        parts.retain(|part| !part.is_empty());
         parts.join(" · ")
     };
     let names: Vec<String> = runs.iter().map(title).collect();
@@ -65,12 +66,12 @@ pub(in crate::report::run) fn rows(
     row("scenario", &|data, _| data.run.name.clone());
     row(VERDICT_ROW_KEY, &|data, _| {
         let run = &data.run;
-        match run.outcome {
-            RunOutcome::Bug => format!("{}: {}", run.title(), run.rule),
+        match run.verdict {
+            Verdict::Bug => format!("{}: {}", run.title(), run.rule_name()),
             _ => run.title().to_owned(),
         }
     });
-    if runs.iter().any(|data| data.run.outcome != RunOutcome::Pass) {
+    if runs.iter().any(|data| data.run.verdict != Verdict::Pass) {
         row("what happened=reason", &|data, _| {
             rule_text::headline(&data.run)
         });
@@ -200,16 +201,16 @@ fn check_row_key(rule: &str) -> String {
 }
 
 /// Returns true if the row with this key shows a violation or a missed expectation of `run`.
-fn is_failure(key: &str, run: &RunJson) -> bool {
+fn is_failure(key: &str, run: &RunRecord) -> bool {
     let mut missed = run.expects.iter().filter(|expect| !expect.ok);
     let mut failed = run.checks.iter().filter(|check| check.has_failed());
-    (key == VERDICT_ROW_KEY && run.outcome == RunOutcome::Bug)
+    (key == VERDICT_ROW_KEY && run.verdict == Verdict::Bug)
         || missed.any(|expect| expectation_row_key(&expect.what) == key)
         || failed.any(|check| check_row_key(&check.rule) == key)
 }
 
 fn load_cell_text(data: &RunData, of: impl Fn(&LoadRecord) -> String) -> String {
-    data.run.load.as_ref().map_or("–".to_owned(), of)
+    data.run.workload().map_or("–".to_owned(), of)
 }
 
 /// Returns the sorted durations of the elections that produced a leader, except the initial one.
@@ -249,7 +250,7 @@ pub fn compare(runs: &[RunData]) -> String {
     page.open("ul", &[("class", &"verdicts")]);
     for (data, title) in runs.iter().zip(&titles) {
         let run = &data.run;
-        let class = format!("verdict {}", run.outcome.as_str());
+        let class = format!("verdict {}", run.verdict);
         page.open("li", &[]).element("b", &[], title).text(" ");
         page.open("span", &[("class", &class)]);
         page.element("strong", &[], run.title());

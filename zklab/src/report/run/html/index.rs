@@ -3,9 +3,10 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use zklab_base::error::LabError;
 use zklab_scenario::artifacts::coverage::RecoveryCoverage;
-use zklab_scenario::artifacts::read::{RunJson, RunOutcome};
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use super::super::junit::CaseEntry;
 use super::super::{Totals, describe_attempts, describe_networks};
@@ -18,6 +19,13 @@ use crate::report::terminal::history::format_count;
 
 /// Maximum number of passed cases that are shown without expanding the section.
 const PASSED_SHOWN_EXPANDED_MAX: usize = 40;
+
+/// The characters that a file name in a URL must encode (RFC 3986).
+const RESERVED_IN_URL: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.')
+    .remove(b'~');
 
 /// Contents of the index of several runs.
 #[derive(Clone, Debug, Default)]
@@ -56,30 +64,30 @@ pub fn write_index_as(name: &Path, index: &RunIndex) -> Result<(), LabError> {
 
 /// Returns the section of a run: 0 for failed, 1 for no verdict, 2 for accepted, 3 for skipped,
 /// 4 for not started, 5 for passed.
-fn section_index(run: &RunJson) -> usize {
-    match run.outcome {
-        _ if !run.accepted.is_empty() => 2,
-        RunOutcome::Bug | RunOutcome::Died | RunOutcome::Missed => 0,
-        RunOutcome::Pass => 5,
+fn section_index(run: &RunRecord) -> usize {
+    match run.verdict {
+        _ if run.accepted.is_some() => 2,
+        Verdict::Bug | Verdict::Died | Verdict::Missed | Verdict::Failed => 0,
+        Verdict::Pass => 5,
         _ if run.not_started > 0 => 4,
-        _ if run.is_unsupported => 3,
+        _ if run.is_unsupported() => 3,
         _ => 1,
     }
 }
 
 /// Returns the sort key of a run; the most severe outcome comes first.
-fn severity_rank(run: &RunJson) -> usize {
+fn severity_rank(run: &RunRecord) -> usize {
     let order = [
-        RunOutcome::Bug,
-        RunOutcome::Died,
-        RunOutcome::Missed,
-        RunOutcome::Environment,
-        RunOutcome::Interrupted,
-        RunOutcome::Unknown,
-        RunOutcome::Inconclusive,
-        RunOutcome::Pass,
+        Verdict::Bug,
+        Verdict::Died,
+        Verdict::Missed,
+        Verdict::Failed,
+        Verdict::Environment,
+        Verdict::Interrupted,
+        Verdict::Inconclusive,
+        Verdict::Pass,
     ];
-    let index = order.iter().position(|outcome| *outcome == run.outcome);
+    let index = order.iter().position(|outcome| *outcome == run.verdict);
     index.unwrap_or(order.len())
 }
 
@@ -148,10 +156,10 @@ impl RunIndex {
 
     fn header(&self, page: &mut Markup, title: &str, groups: &[Vec<&CaseEntry>; 6]) {
         let worst = groups.iter().flatten().next();
-        let label = worst.map_or(RunOutcome::Unknown.title(), |case| case.run.title());
-        let worst = worst.map_or(RunOutcome::Unknown, |case| case.run.outcome);
+        let label = worst.map_or("No verdict", |case| case.run.title());
+        let worst = worst.map_or(Verdict::Interrupted, |case| case.run.verdict);
         page.open("header", &[]);
-        let class = format!("verdict {}", worst.as_str());
+        let class = format!("verdict {worst}");
         page.open("p", &[("class", &class)]);
         page.element("strong", &[], label).close("p");
         page.element("h1", &[], title);
@@ -165,7 +173,7 @@ impl RunIndex {
             page.element("p", &[("class", &"facts")], format!("Note: {note}."));
         }
 
-        let distinct = |of: fn(&RunJson) -> &String| {
+        let distinct = |of: fn(&RunRecord) -> &String| {
             let mut values: Vec<&str> = self
                 .cases
                 .iter()
@@ -180,8 +188,7 @@ impl RunIndex {
         let started = started.filter(|time| !time.is_empty()).min();
         let mut facts = vec![
             distinct(|run| &run.server),
-            describe_networks(self.cases.iter().map(|case| case.run.net.as_str()))
-                .unwrap_or_default(),
+            describe_networks(self.cases.iter().map(|case| case.run.network())).unwrap_or_default(),
             distinct(|run| &run.machine),
             started.map_or(String::new(), |time| time_text::format_utc(time)),
         ];
@@ -254,9 +261,9 @@ impl RunIndex {
                 table.markup_cell("reason", |page| write_failure_reason(page, case));
             }
 
-            let load = run.load.as_ref();
+            let load = run.workload();
             let ms = |ms: f64| format_duration((ms * 1e3) as u64);
-            table.cell("number", format_count(run.faults));
+            table.cell("number", format_count(run.faults as u64));
             table.cell(
                 "number",
                 load.map_or(String::new(), |load| format_count(load.ops)),
@@ -325,9 +332,7 @@ fn write_case_name(page: &mut Markup, case: &CaseEntry, dir: &Path) {
         Some(path) => page.element("a", &[("href", &link(dir, Path::new(path)))], name),
         None => page.text(name),
     };
-    if !run.seed.is_empty() {
-        page.text(" ").element("code", &[], &run.seed);
-    }
+    page.text(" ").element("code", &[], run.seed);
     if let Some(attempts) = describe_attempts(&run.earlier_attempts) {
         page.element("div", &[("class", &"promise")], attempts);
     }
@@ -351,8 +356,9 @@ fn write_failure_reason(page: &mut Markup, case: &CaseEntry) {
     if let Some(cause) = &case.cause {
         page.element("div", &[("class", &"promise")], format!("Cause: {cause}"));
     }
-    let (signatures, accepted) = (case.run.signatures.join(" "), &case.run.accepted);
-    for (label, text) in [("Signature", &signatures), ("Accepted", accepted)] {
+    let signatures = case.run.signatures.join(" ");
+    let accepted = case.run.accepted.as_deref().unwrap_or_default();
+    for (label, text) in [("Signature", signatures.as_str()), ("Accepted", accepted)] {
         if !text.is_empty() {
             page.element("div", &[("class", &"promise")], format!("{label}: {text}"));
         }
@@ -373,24 +379,13 @@ fn link(dir: &Path, file: &Path) -> String {
     }
     let up = from.map(|_| "..".to_owned());
     let down = to.map(|part| match part {
-        Component::Normal(name) => percent_encode(&name.to_string_lossy()),
+        Component::Normal(name) => {
+            percent_encode(name.as_encoded_bytes(), RESERVED_IN_URL).to_string()
+        }
         other => other.as_os_str().to_string_lossy().into_owned(),
     });
     let parts: Vec<String> = up.chain(down).collect();
     parts.join("/")
-}
-
-/// Percent-encodes a file name for a URL.
-fn percent_encode(name: &str) -> String {
-    let mut text = String::new();
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
-            text.push(char::from(byte));
-        } else {
-            text.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    text
 }
 
 #[cfg(test)]
@@ -398,7 +393,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::report::run::tests::assert_in_order;
+    use crate::report::run::tests::{assert_in_order, partial_record};
 
     fn case(name: &str, verdict: &str, rest: &serde_json::Value) -> CaseEntry {
         let mut value =
@@ -406,7 +401,7 @@ mod tests {
         let rest = rest.as_object().unwrap().clone();
         value.as_object_mut().unwrap().extend(rest);
         CaseEntry {
-            run: RunJson::from_json(&value),
+            run: partial_record(value),
             report: Some(format!("runs/a/{name}/report.html")),
             ..CaseEntry::default()
         }

@@ -21,8 +21,9 @@ mod timeline;
 mod verdict;
 mod violations;
 
-use zklab_scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::CheckResult;
+use zklab_scenario::artifacts::record::RunRecord;
 
 pub use self::compare::{ComparisonRow, compare};
 pub(super) use self::compare::{rows, titles};
@@ -53,7 +54,7 @@ pub(crate) fn page_at_epoch(run_dir: &RunData, epoch: Option<i64>) -> String {
 
     let mut page = Markup::default();
     let mut title = format!("{}: {}", run.title(), run.name);
-    if !run.seed.is_empty() {
+    if !run.is_live() {
         title += &format!(" ({})", run.seed);
     }
     page::begin(&mut page, &title, player::STYLE);
@@ -110,9 +111,9 @@ pub(crate) fn page_at_epoch(run_dir: &RunData, epoch: Option<i64>) -> String {
 }
 
 /// Returns true if the command of `zklab test` failed on an ensemble that passed its checks.
-fn has_only_command_failed(run: &RunJson) -> bool {
+fn has_only_command_failed(run: &RunRecord) -> bool {
     let mut missed = run.expects.iter().filter(|expect| !expect.ok).peekable();
-    run.outcome == RunOutcome::Missed
+    run.verdict.is_miss()
         && missed.peek().is_some()
         && missed.all(|expect| expect.is_about_test_command())
         && !run.omissions.iter().any(|omission| omission.is_required)

@@ -1,7 +1,8 @@
 //! Tables of the HTML report: steps, expectations, checks, workload and environment.
 
-use zklab_scenario::artifacts::read::{RunData, RunOutcome};
+use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::CheckStatus;
+use zklab_scenario::artifacts::record::Verdict;
 
 use super::{format_duration, format_time_since_start};
 use crate::analysis::{rule_text, time_text};
@@ -27,7 +28,7 @@ pub(super) fn steps(page: &mut Markup, run_dir: &RunData) {
     let has_resolved = run_dir
         .actions
         .iter()
-        .any(|action| !action.resolved.is_empty() && action.resolved != action.what);
+        .any(|action| !action.resolved.is_empty() && action.resolved != action.do_);
     let mut columns = vec!["", "time", "step", "action"];
     if has_resolved {
         columns.push("resolved to");
@@ -43,7 +44,7 @@ pub(super) fn steps(page: &mut Markup, run_dir: &RunData) {
             };
             table.row("").cell(class, word);
             table.cell("number", format_time_since_start(action.t_us));
-            table.cell("", &action.step).cell("", &action.what);
+            table.cell("", &action.step).cell("", &action.do_);
             if has_resolved {
                 table.cell("", &action.resolved);
             }
@@ -110,7 +111,7 @@ pub(super) fn checks(page: &mut Markup, run_dir: &RunData) {
 
 /// Writes the workload's statistics.
 pub(super) fn write_workload_stats(page: &mut Markup, run_dir: &RunData) {
-    let Some(load) = &run_dir.run.load else {
+    let Some(load) = run_dir.run.workload() else {
         return;
     };
 
@@ -169,7 +170,7 @@ fn write_definition_list<T: AsRef<str>>(
 }
 
 /// Returns the server of each node, or nothing if all match the server in the page header.
-fn servers_if_mixed(run_dir: &RunData) -> Vec<(&str, String)> {
+fn servers_if_mixed(run_dir: &RunData) -> Vec<(String, String)> {
     let run = &run_dir.run;
     let alike = run
         .servers
@@ -177,7 +178,7 @@ fn servers_if_mixed(run_dir: &RunData) -> Vec<(&str, String)> {
         .all(|server| run.server.ends_with(server.as_str()));
     let nodes = run.servers.iter().filter(|_| !alike);
     nodes
-        .map(|(node, server)| (node.as_str(), server.clone()))
+        .map(|(node, server)| (node.to_string(), server.clone()))
         .collect()
 }
 
@@ -186,12 +187,17 @@ pub(super) fn environment(page: &mut Markup, run_dir: &RunData) {
     let run = &run_dir.run;
     let mut entries = vec![
         ("scenario", run.file.clone()),
-        ("seed", run.seed.clone()),
+        ("seed", run.seed_text()),
         ("started", time_text::format_utc(&run.started)),
         ("server", run.server.clone()),
     ];
-    entries.extend(servers_if_mixed(run_dir));
-    entries.push(("network", run.net.clone()));
+    let servers = servers_if_mixed(run_dir);
+    entries.extend(
+        servers
+            .iter()
+            .map(|(node, server)| (node.as_str(), server.clone())),
+    );
+    entries.push(("network", run.network().to_owned()));
     let versions = run.versions.iter();
     entries.extend(versions.map(|(tool, version)| (tool.as_str(), version.clone())));
     entries.push(("host", run.machine.clone()));
@@ -206,7 +212,7 @@ pub(super) fn environment(page: &mut Markup, run_dir: &RunData) {
 
     section(page, "environment", "Environment", |page| {
         write_definition_list(page, entries);
-        if run.outcome != RunOutcome::Environment {
+        if run.verdict != Verdict::Environment {
             for note in &run_dir.notes {
                 page.element("p", &[("class", &"note")], format!("Note: {note}."));
             }

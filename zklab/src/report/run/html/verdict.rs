@@ -2,8 +2,9 @@
 
 use zklab_base::event::{LabEvent, LabEventKind, sync_mode_name};
 use zklab_scenario::artifacts::omission::Omission;
-use zklab_scenario::artifacts::read::{RunData, RunJson, RunOutcome};
+use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::CheckStatus;
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use super::{account, format_duration, format_time_since_start, root_cause, violations};
 use crate::analysis::root_cause::RootCause;
@@ -24,11 +25,11 @@ const PRECEDING_MAX: usize = 14;
 /// Writes the page header: the verdict, the scenario and the key facts.
 pub(super) fn header(page: &mut Markup, run_dir: &RunData, analysis: &RootCause) {
     let run = &run_dir.run;
-    let class = format!("verdict {}", run.outcome.as_str());
+    let class = format!("verdict {}", run.verdict);
     page.open("header", &[]);
     page.open("p", &[("class", &class)]);
     page.element("strong", &[], run.title());
-    if run.outcome == RunOutcome::Bug || !analysis.findings.is_empty() {
+    if run.verdict == Verdict::Bug || !analysis.findings.is_empty() {
         page.text(analysis.headline(run));
     }
     page.close("p");
@@ -41,7 +42,7 @@ pub(super) fn header(page: &mut Markup, run_dir: &RunData, analysis: &RootCause)
     page.element("h1", &[], name);
 
     let mut facts = Vec::new();
-    if !run.seed.is_empty() {
+    if !run.is_live() {
         facts.push(format!("seed {}", run.seed));
     }
     facts.push(run.server.clone());
@@ -76,34 +77,31 @@ pub(super) fn verdict_section(
     analysis: &RootCause,
 ) {
     let run = &run_dir.run;
-    let class = format!("card {}", run.outcome.as_str());
+    let class = format!("card {}", run.verdict);
     page.open("section", &[("id", &"verdict"), ("class", &class)]);
 
-    if run.outcome == RunOutcome::Pass {
+    if run.verdict == Verdict::Pass {
         page.element("p", &[], pass_summary(run_dir));
         warn_incomplete(page, run_dir);
     } else if run.is_live() {
         page.element("p", &[], format!("{}.", capitalize(&run.message)));
     } else {
-        page.element("h2", &[], heading(run.outcome));
+        page.element("h2", &[], heading(run.verdict));
         message(page, run_dir);
         if let Some(failure) = FailureAccount::of(run) {
             account::write_failure(page, &failure);
         }
         warn_incomplete(page, run_dir);
 
-        let broken = run
-            .root_failed_check()
-            .map_or(&run.rule, |check| &check.rule);
-        if let Some(meaning) = rule_text::describe_rule(broken) {
+        if let Some(meaning) = rule_text::describe_rule(run.root_rule()) {
             labeled_paragraph(page, "Guarantee", meaning.guarantee);
             if analysis.findings.is_empty() {
                 labeled_paragraph(page, "Typical causes (not confirmed here)", meaning.cause);
             }
         }
         root_cause::findings(page, analysis);
-        if !run.accepted.is_empty() {
-            labeled_paragraph(page, "Accepted", &run.accepted);
+        if let Some(note) = &run.accepted {
+            labeled_paragraph(page, "Accepted", note);
         }
 
         let proved = run
@@ -125,7 +123,7 @@ pub(super) fn verdict_section(
         page.element("p", &[], capitalize(&format!("{recovery}.")));
     }
     // The summary of a pass does not have the verdict's message.
-    let shown = if run.outcome == RunOutcome::Pass {
+    let shown = if run.verdict == Verdict::Pass {
         ""
     } else {
         &run.message
@@ -138,8 +136,8 @@ pub(super) fn verdict_section(
 }
 
 /// Returns true if the first section has the whole account, because no failure comes first.
-pub(super) fn starts_with_account(run: &RunJson) -> bool {
-    run.outcome == RunOutcome::Pass || run.is_live()
+pub(super) fn starts_with_account(run: &RunRecord) -> bool {
+    run.verdict == Verdict::Pass || run.is_live()
 }
 
 /// Writes the verdict's message and the missed expectations.
@@ -148,13 +146,13 @@ fn message(page: &mut Markup, run_dir: &RunData) {
     let missed = run.expects.iter().filter(|expect| !expect.ok);
     let missed: Vec<String> = missed.map(rule_text::describe_missed).collect();
     // The verdict's message would only repeat the missed expectations.
-    let has_all = run.outcome == RunOutcome::Missed && !missed.is_empty();
+    let has_all = run.verdict.is_miss() && !missed.is_empty();
 
     // The check that is shown first may differ from the one that the verdict names.
     let check = run
         .root_failed_check()
-        .filter(|_| run.outcome == RunOutcome::Bug);
-    let check = check.filter(|check| check.rule != run.rule);
+        .filter(|_| run.verdict == Verdict::Bug);
+    let check = check.filter(|check| check.rule != run.rule_name());
     let summary = check.map_or_else(
         || rule_text::readable_verdict_message(run),
         |check| check.message.clone(),
@@ -163,7 +161,7 @@ fn message(page: &mut Markup, run_dir: &RunData) {
         page.element("p", &[("class", &"message")], capitalize(&summary));
     }
 
-    if run.outcome == RunOutcome::Inconclusive {
+    if run.verdict == Verdict::Inconclusive {
         return;
     }
     for text in &missed {
@@ -187,13 +185,13 @@ fn warn_incomplete(page: &mut Markup, run_dir: &RunData) {
     }
 }
 
-fn heading(outcome: RunOutcome) -> &'static str {
+fn heading(outcome: Verdict) -> &'static str {
     match outcome {
-        RunOutcome::Bug => "Consistency violation",
-        RunOutcome::Missed => "What failed",
-        RunOutcome::Inconclusive => "Why the result is inconclusive",
-        RunOutcome::Died => "Unexpected server exit",
-        RunOutcome::Interrupted => "Why there is no verdict",
+        Verdict::Bug => "Consistency violation",
+        Verdict::Missed | Verdict::Failed => "What failed",
+        Verdict::Inconclusive => "Why the result is inconclusive",
+        Verdict::Died => "Unexpected server exit",
+        Verdict::Interrupted => "Why there is no verdict",
         _ => "Why the checks could not run",
     }
 }
@@ -219,7 +217,7 @@ fn pass_summary(run_dir: &RunData) -> String {
             "expectations were met",
         ),
     ];
-    if let Some(load) = &run.load {
+    if let Some(load) = run.workload() {
         parts.push(format!(
             "the clients ran {} operations",
             format_count(load.ops)
@@ -413,7 +411,7 @@ fn describe_event(event: &LabEvent) -> Option<String> {
 fn write_reproduce_commands(page: &mut Markup, run_dir: &RunData) {
     let run = &run_dir.run;
     let mut commands = vec![("Reproduce", &run.repro)];
-    if run.outcome != RunOutcome::Pass {
+    if run.verdict != Verdict::Pass {
         commands.push(("Minimize", &run.shrink));
     }
     if commands.iter().all(|(_, command)| command.is_empty()) {

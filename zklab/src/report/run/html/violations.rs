@@ -2,7 +2,8 @@
 //! consequence of the first.
 
 use zklab_scenario::CheckResult;
-use zklab_scenario::artifacts::read::{RunData, RunOutcome};
+use zklab_scenario::artifacts::read::RunData;
+use zklab_scenario::artifacts::record::Verdict;
 
 use super::verdict;
 use crate::analysis::root_cause::{self, RootCause};
@@ -18,7 +19,7 @@ pub(super) fn further_violations(page: &mut Markup, run_dir: &RunData, analysis:
     let Some((first, others)) = broken.split_first() else {
         return;
     };
-    if run.outcome != RunOutcome::Bug || others.is_empty() {
+    if run.verdict != Verdict::Bug || others.is_empty() {
         return;
     }
 
