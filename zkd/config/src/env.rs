@@ -116,7 +116,7 @@ pub(crate) fn parse_jvm_flag(argument: &str, place: SourceLocation) -> Option<Pr
     };
     let flag = parse(argument)?;
     let is_foreign = unknown_keys::classify(&flag) == KeyScope::NotForZooKeeper;
-    if is_foreign && unknown_keys::is_ignored(&flag) && !flag.key.starts_with("zookeeper.") {
+    if is_foreign && crate::unsupported::is_ignored(&flag) && !flag.key.starts_with("zookeeper.") {
         return Some(flag);
     }
 

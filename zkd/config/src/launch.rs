@@ -44,7 +44,6 @@ pub fn flags_error(place: SourceLocation, reason: &str) -> ConfigError {
 
 /// Settings for the server's process, which only an operator's script can make.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ProcessSettings {
     /// The umask, if a script has added to the inherited one.
     pub umask: Option<u32>,
@@ -206,7 +205,7 @@ impl ServerLaunch {
             };
             let to_flag = |word: &String| env::parse_jvm_flag(word, place.clone());
             let mut stray = Vec::from_iter(words.iter().filter_map(to_flag));
-            stray.retain(|flag| !unknown_keys::is_ignored(flag));
+            stray.retain(|flag| !crate::unsupported::is_ignored(flag));
             stray.retain(|flag| !is_for_clients || !is_of_client(&flag.key));
             let is_part = is_read && texts.iter().any(|text| text.contains(value));
 
@@ -308,7 +307,7 @@ fn parse_property_flag(
 
     match env::parse_jvm_flag(argument, place.clone()) {
         Some(flag) if !is_unknown(argument) => Ok(Some(flag)),
-        Some(flag) if is_unknown(&flag.key) || !unknown_keys::is_ignored(&flag) => Err(
+        Some(flag) if is_unknown(&flag.key) || !crate::unsupported::is_ignored(&flag) => Err(
             "has a setting that is not UTF-8, or that a command computes although zkd cannot run \
              this script with bash",
         ),
@@ -318,7 +317,6 @@ fn parse_property_flag(
 
 /// A difference between the flags of a running Apache server and the configuration of zkd.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FlagDifference {
     /// True if zkd would lose a flag that controls access or a protection.
     pub is_error: bool,
@@ -328,7 +326,6 @@ pub struct FlagDifference {
 
 impl FlagDifference {
     /// Creates a difference that does not make `zkd check` fail.
-    #[doc(hidden)]
     #[must_use]
     pub fn warning(message: String) -> Self {
         let is_error = false;

@@ -52,7 +52,7 @@ pub use membership::{
 };
 pub use other_images::{ImageSources, ImageVariables};
 pub use parse::ParsedConfig;
-pub use properties::Property;
+pub use properties::{Property, decode_text};
 pub use script::{Script, ShellVariables};
 pub use settings::ThrottleConfig;
 pub use settings::admin::{AdminConfig, MetricsProvider};

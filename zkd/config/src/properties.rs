@@ -214,6 +214,20 @@ fn bad_escape(place: &SourceLocation) -> Problem {
     }
 }
 
+/// Decodes a file as UTF-8, or else as Latin-1 like Java's properties. Removes a byte-order mark
+/// and rejects UTF-16.
+pub fn decode_text(bytes: Vec<u8>) -> Result<String, &'static str> {
+    if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
+        return Err("the file is UTF-16 (\"Unicode\"); save it as UTF-8");
+    }
+    let text = String::from_utf8(bytes)
+        .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect());
+    Ok(match text.strip_prefix('\u{feff}') {
+        Some(rest) => rest.to_owned(),
+        None => text,
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

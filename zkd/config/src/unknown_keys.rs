@@ -5,7 +5,6 @@
 
 use crate::properties::Property;
 use crate::settings::{self, SettingSource};
-use crate::{launch_inputs, unsupported};
 
 /// Classification of a property's key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,8 +58,8 @@ pub(crate) const UNIMPLEMENTED: &[(&str, Option<&str>)] = &[
 const UNIMPLEMENTED_PREFIXES: &[&str] = &["metricsProvider."];
 
 /// Keys that can grant access, open a port or disable a protection, separated by spaces. An entry
-/// that ends with a dot is a prefix. Apache ignores `zookeeper.<key>` in `zoo.cfg` and zkd 0.1.0
-/// applied it, so for these keys such a line is ambiguous and stops the start.
+/// that ends with a dot is a prefix. Apache ignores `zookeeper.<key>` in `zoo.cfg` and zkd applies
+/// such lines, so for these keys such a line is ambiguous and stops the start.
 const SECURITY_KEYS: &str = "4lw. admin. allowSaslFailedClients audit. authProvider. client. clientPort \
     DigestAuthenticationProvider. dynamicConfigFile enforce.auth.enabled fips-mode forceSync \
     history.trust. IPAuthenticationProvider. java.net. java.security. kerberos. letAnySaslUserDoX \
@@ -356,18 +355,6 @@ pub(crate) fn classify(property: &Property) -> KeyScope<'_> {
         return KeyScope::Misplaced(name, "this key applies only in zoo.cfg, not as a JVM flag");
     }
     KeyScope::Key(name)
-}
-
-/// Returns true if zkd ignores `property` whatever its value is.
-pub(crate) fn is_ignored(property: &Property) -> bool {
-    let is_unused = match classify(property) {
-        KeyScope::NotForZooKeeper => true,
-        KeyScope::Key(key) => NOT_APPLICABLE.contains(&key),
-        KeyScope::Misplaced(..) => false,
-    };
-    is_unused
-        && unsupported::find(property).is_none()
-        && launch_inputs::refusing_row(property).is_none()
 }
 
 /// Returns the precedence of a property. Of two with the same key, the higher one applies, or the

@@ -6,6 +6,7 @@
 
 use crate::properties::Property;
 use crate::settings::auth::Scheme;
+use crate::unknown_keys::KeyScope;
 use crate::{Config, launch_inputs, unknown_keys};
 
 /// A rule for keys that can request a protection which zkd does not provide.
@@ -112,6 +113,16 @@ pub(crate) fn startup_rejection_reason(
         return launch_inputs::refusal(property, config);
     };
     (rule.is_violated)(&property.value, config).then_some(rule.reason)
+}
+
+/// Returns true if zkd ignores `property` whatever its value is.
+pub(crate) fn is_ignored(property: &Property) -> bool {
+    let is_unused = match unknown_keys::classify(property) {
+        KeyScope::NotForZooKeeper => true,
+        KeyScope::Key(key) => unknown_keys::NOT_APPLICABLE.contains(&key),
+        KeyScope::Misplaced(..) => false,
+    };
+    is_unused && find(property).is_none() && launch_inputs::refusing_row(property).is_none()
 }
 
 fn is_true(value: &str) -> bool {

@@ -50,7 +50,6 @@ pub fn parse_wait(text: &str) -> Result<Duration, String> {
 
 /// Error for text that is not a point in time.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum WallTimeError {
     /// The text is neither a timestamp nor an age.
     #[error(

@@ -34,7 +34,7 @@ pub use bootstrap::{ServeOptions, serve, serve_in_kubernetes};
 pub use driver::dynamic_config::latest_list_version;
 pub use error::ServeError;
 pub use kerberos::client::KerberosClient;
-pub use kerberos::helper::{HelperOptions as KerberosTask, run as speak_kerberos};
+pub use kerberos::helper::{HelperOptions as KerberosHelperOptions, run as run_kerberos_helper};
 pub use kubernetes::KubernetesOptions;
 pub use logging::LoggingGuard;
 pub use os::allocator::RecyclingAllocator;

@@ -423,7 +423,7 @@ impl World {
                 self.close_link(LinkEnd { server: id, link });
             }
             DriverCommand::CloseLearner(link) => self.close_link(LinkEnd { server: id, link }),
-            DriverCommand::Reload(mark) => self.queue_job(id, Job::Reload(mark)),
+            DriverCommand::Reload(batch_id) => self.queue_job(id, Job::Reload(batch_id)),
             DriverCommand::ReadTxns {
                 link,
                 after,

@@ -182,8 +182,8 @@ impl Host<FaultyDisk> for SimHost<'_> {
 
     fn deliver_completion(&mut self, completion: Completion) {
         self.results.push(JobResult::Input(match completion {
-            Completion::BatchDurable(mark) => Input::Wrote(mark),
-            Completion::Reloaded(mark, recovered) => Input::Reloaded(mark, recovered),
+            Completion::BatchDurable(batch_id) => Input::Wrote(batch_id),
+            Completion::Reloaded(batch_id, recovered) => Input::Reloaded(batch_id, recovered),
         }));
     }
 
@@ -232,7 +232,7 @@ impl Process {
         while let Some(job) = self.jobs.pop_front_if(|_| !self.worker.is_suspended()) {
             let worker = &mut self.worker;
             match job {
-                Job::Batch(mut writes, mark) => {
+                Job::Batch(mut writes, batch_id) => {
                     if mutation == Mutation::ForgetAcceptedEpoch {
                         writes.retain(|write| !matches!(write, Write::AcceptedEpoch(_)));
                     }
@@ -243,7 +243,7 @@ impl Process {
                     {
                         worker.storage_mut().sync()?;
                         worker.storage_mut().set_current_epoch(epoch)?;
-                        self.jobs.push_front(Job::Batch(writes, mark));
+                        self.jobs.push_front(Job::Batch(writes, batch_id));
                         break;
                     }
 
@@ -256,10 +256,10 @@ impl Process {
                         let disk = worker.storage().disk();
                         self.upkeep.set_files_aside(disk, &mut DroppedFiles)?;
                     }
-                    worker.submit(writes, mark, host)?;
+                    worker.submit(writes, batch_id, host)?;
                 }
                 Job::Upkeep(job) => self.run_upkeep(&job, now_us),
-                Job::Reload(mark) => worker.reload(mark, host)?,
+                Job::Reload(batch_id) => worker.reload(batch_id, host)?,
                 Job::ReadTxns(link, after, until, bytes_max) => {
                     worker.flush(host)?;
                     let disk = worker.storage().disk();

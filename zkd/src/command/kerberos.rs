@@ -4,7 +4,7 @@
 use clap::{Args, ValueEnum};
 use zkd::error::ExitStatus;
 use zkd_config::{AuthToLocalRules, JaasRole};
-use zkd_runtime::{KerberosTask, speak_kerberos};
+use zkd_runtime::{KerberosHelperOptions, run_kerberos_helper};
 
 use super::print_stderr;
 
@@ -31,7 +31,7 @@ pub(crate) fn run(args: &KerberosArgs) -> ExitStatus {
         print_stderr("error: invalid security.auth_to_local rules");
         return ExitStatus::InvalidInput;
     };
-    let task = KerberosTask {
+    let task = KerberosHelperOptions {
         role: match args.role {
             RoleArg::Accept => JaasRole::Accepts,
             RoleArg::LogIn => JaasRole::LogsIn,
@@ -39,7 +39,7 @@ pub(crate) fn run(args: &KerberosArgs) -> ExitStatus {
         auth_to_local_rules: names,
         principal: args.principal.clone(),
     };
-    match speak_kerberos(task) {
+    match run_kerberos_helper(task) {
         Ok(()) => ExitStatus::Success,
         Err(error) => {
             print_stderr(&format!(

@@ -2,12 +2,12 @@
 //! unreliable.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::thread::available_parallelism;
 use std::time::Instant;
 
+use procfs::{Current, CurrentSI, KernelStats, LoadAverage};
 use serde::{Deserialize, Serialize};
-use zklab_base::process_stat::{self, ProcessStat, StatField};
+use zklab_base::process_stat::{self, Stat, stat_of};
 
 use crate::usage::{TICKS_PER_SECOND, cpu_ticks};
 
@@ -66,26 +66,19 @@ impl HostLoadMeter {
     pub fn finish(self) -> HostLoad {
         let used = ticks_of_others(&processes()).saturating_sub(self.other_process_ticks);
         let seconds = self.at.elapsed().as_secs_f64().max(1e-3);
-        let loads = fs::read_to_string("/proc/loadavg").unwrap_or_default();
-        let last_minute = loads.split(' ').next().and_then(|load| load.parse().ok());
         HostLoad {
             processors: used as f64 / TICKS_PER_SECOND as f64 / seconds,
             stolen: stolen_ticks().saturating_sub(self.steal_ticks) as f64
                 / TICKS_PER_SECOND as f64
                 / seconds,
             of: available_parallelism().map_or(1, usize::from),
-            load_average: last_minute.unwrap_or(0.0),
+            load_average: LoadAverage::current().map_or(0.0, |load| load.one.into()),
         }
     }
 }
 
 fn stolen_ticks() -> u64 {
-    steal_time(&fs::read_to_string("/proc/stat").unwrap_or_default()).unwrap_or(0)
-}
-
-/// Parses the steal time, in clock ticks, from the contents of `/proc/stat`.
-fn steal_time(stat: &str) -> Option<u64> {
-    stat.split_whitespace().nth(8)?.parse().ok()
+    KernelStats::current().map_or(0, |stats| stats.total.steal.unwrap_or(0))
 }
 
 /// Parent and CPU time of a process, from `/proc/PID/stat`.
@@ -99,17 +92,15 @@ struct ProcessCpuStat {
 
 fn processes() -> BTreeMap<u32, ProcessCpuStat> {
     process_stat::processes()
-        .filter_map(|(pid, _)| Some((pid, cpu_stat(&ProcessStat::of(pid)?)?)))
+        .filter_map(|(pid, _)| Some((pid, cpu_stat(&stat_of(pid)?))))
         .collect()
 }
 
-fn cpu_stat(stat: &ProcessStat) -> Option<ProcessCpuStat> {
-    Some(ProcessCpuStat {
-        parent: stat.field(StatField::Parent)?.try_into().ok()?,
-        ticks: cpu_ticks(stat)?
-            + stat.field(StatField::ChildrenUserTime)?
-            + stat.field(StatField::ChildrenSystemTime)?,
-    })
+fn cpu_stat(stat: &Stat) -> ProcessCpuStat {
+    ProcessCpuStat {
+        parent: stat.ppid.unsigned_abs(),
+        ticks: cpu_ticks(stat) + (stat.cutime + stat.cstime).unsigned_abs(),
+    }
 }
 
 /// Returns the CPU time of all processes except this one, its descendants and kernel threads, which
@@ -150,8 +141,8 @@ mod tests {
             (own + 3, one(1, 5)),
         ]);
         assert_eq!(ticks_of_others(&all), 12);
-        let stat = "7 (a b) c) S 1 7 7 0 -1 0 0 0 0 0 12 34 1 2 20 0 1 0 0 0 0";
-        let read = cpu_stat(&ProcessStat::parse(stat.as_bytes()).unwrap()).unwrap();
+        let stat = "7 (a b) c) S 1 7 7 0 -1 0 0 0 0 0 12 34 1 2".to_owned() + &" 0".repeat(35);
+        let read = cpu_stat(&procfs::FromRead::from_read(stat.as_bytes()).unwrap());
         assert_eq!((read.parent, read.ticks), (1, 49));
     }
 
@@ -165,6 +156,5 @@ mod tests {
         };
         assert!(others(0.7).is_busy() && !others(0.05).is_busy());
         assert!(others(0.7).has_high_steal() && !others(0.05).has_high_steal());
-        assert_eq!(steal_time("cpu  1 2 3 4 5 6 7 80 9 10\ncpu0 1"), Some(80));
     }
 }

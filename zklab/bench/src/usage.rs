@@ -6,8 +6,9 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use procfs::process::Process;
 use serde::{Deserialize, Serialize};
-use zklab_base::process_stat::{ProcessStat, StatField};
+use zklab_base::process_stat::Stat;
 
 /// Clock ticks per second in `/proc` (`USER_HZ`). Linux has never changed this value.
 pub(crate) const TICKS_PER_SECOND: u64 = 100;
@@ -70,18 +71,18 @@ impl ResourceUsage {
     }
 
     fn of_one(pid: u32) -> Option<Self> {
-        let stat = ProcessStat::of(pid)?;
-        let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let field = |name: &str| number_after(&io, name).unwrap_or(0);
+        let process = Process::new(pid.try_into().ok()?).ok()?;
+        let status = process.status().ok()?;
+        // A kernel without I/O accounting has no such file.
+        let io = process.io().ok();
         Some(Self {
-            cpu_us: cpu_ticks(&stat)? * (1_000_000 / TICKS_PER_SECOND),
-            written: field("wchar:"),
-            disk: field("write_bytes:"),
-            write_calls: field("syscw:"),
-            resident: number_after(&status, "VmRSS:")? * 1024,
-            anonymous: number_after(&status, "RssAnon:").unwrap_or(0) * 1024,
-            peak: number_after(&status, "VmHWM:").unwrap_or(0) * 1024,
+            cpu_us: cpu_ticks(&process.stat().ok()?) * (1_000_000 / TICKS_PER_SECOND),
+            written: io.map_or(0, |io| io.wchar),
+            disk: io.map_or(0, |io| io.write_bytes),
+            write_calls: io.map_or(0, |io| io.syscw),
+            resident: status.vmrss? * 1024,
+            anonymous: status.rssanon.unwrap_or(0) * 1024,
+            peak: status.vmhwm.unwrap_or(0) * 1024,
         })
     }
 }
@@ -151,8 +152,8 @@ fn fetch_mntr(server: SocketAddr) -> std::io::Result<String> {
 }
 
 /// Returns user plus system time, in clock ticks.
-pub(crate) fn cpu_ticks(stat: &ProcessStat) -> Option<u64> {
-    Some(stat.field(StatField::UserTime)? + stat.field(StatField::SystemTime)?)
+pub(crate) fn cpu_ticks(stat: &Stat) -> u64 {
+    stat.utime + stat.stime
 }
 
 fn number_after(text: &str, name: &str) -> Option<u64> {
@@ -163,13 +164,6 @@ fn number_after(text: &str, name: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_program_name_with_parenthesis() {
-        let stat = "7 (a b) c) S 1 7 7 0 -1 0 0 0 0 0 12 34 0 0 20 0 1 0 0 0 0";
-        let stat = ProcessStat::parse(stat.as_bytes()).unwrap();
-        assert_eq!(cpu_ticks(&stat), Some(46));
-    }
 
     #[test]
     fn reads_usage_of_own_process() {

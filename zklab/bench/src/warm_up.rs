@@ -9,7 +9,7 @@
 use std::fs;
 
 use serde::{Deserialize, Serialize};
-use zklab_base::process_stat::ProcessStat;
+use zklab_base::process_stat::stat_in;
 
 use crate::usage::{ResourceUsage, TICKS_PER_SECOND, cpu_ticks};
 
@@ -155,9 +155,9 @@ fn cpu_totals(pids: &[u32]) -> Sample {
     // first 15 bytes of a name.
     let jit_ticks = tasks
         .flatten()
-        .filter_map(|task| ProcessStat::in_dir(&task.ok()?.path()))
-        .filter(|stat| stat.name().contains(" CompilerThre"))
-        .filter_map(|stat| cpu_ticks(&stat));
+        .filter_map(|task| stat_in(&task.ok()?.path()))
+        .filter(|stat| stat.comm.contains(" CompilerThre"))
+        .map(|stat| cpu_ticks(&stat));
     Sample {
         ops: 0,
         cpu_us: ResourceUsage::of(pids).cpu_us,

@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
-use zklab_base::process_stat::{ProcessStat, StatField, stat_field};
+use zklab_base::process_stat::{has_exited, parent_of, stat_of};
 use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_ensemble::supervisor::client::Connection;
 use zklab_ensemble::supervisor::command_log::CommandsReport;
@@ -64,10 +64,9 @@ fn reject_lab_of_another_job(root: &RuntimeDir, lab: &str) -> Result<(), LabErro
         return Ok(());
     };
 
-    let is_running = ProcessStat::of(owner).is_some_and(|stat| !stat.has_exited());
-    let parent_of = |pid: &u64| stat_field(pid, StatField::Parent);
-    let mut ancestors = std::iter::successors(Some(std::process::id().into()), parent_of);
-    if !is_running || ancestors.any(|pid| pid == u64::from(owner)) {
+    let is_running = stat_of(owner).is_some_and(|stat| !has_exited(&stat));
+    let mut ancestors = std::iter::successors(Some(std::process::id()), |pid| parent_of(pid));
+    if !is_running || ancestors.any(|pid| pid == owner) {
         return Ok(());
     }
 

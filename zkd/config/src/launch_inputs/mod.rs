@@ -223,12 +223,5 @@ pub(crate) fn refusal(property: &Property, config: &Config) -> Option<&'static s
 
 /// Returns true if `text` matches `pattern`, in which each `*` stands for any text.
 fn matches_glob(pattern: &str, text: &str) -> bool {
-    let Some((start, rest_of_pattern)) = pattern.split_once('*') else {
-        return pattern == text;
-    };
-    let Some(rest) = text.strip_prefix(start) else {
-        return false;
-    };
-    let mut tails = (0..=rest.len()).filter_map(|offset| rest.get(offset..));
-    tails.any(|tail| matches_glob(rest_of_pattern, tail))
+    wildmatch::WildMatch::new(pattern).matches(text)
 }

@@ -20,7 +20,6 @@ pub struct AdminConfig {
     pub enabled: bool,
     /// True if only an image's default has enabled the admin server. It then offers only Apache's
     /// unprivileged commands, and the server also starts if the port is taken.
-    #[doc(hidden)]
     pub is_for_health_checks: bool,
     /// Bind address of the admin server (`admin.serverAddress`).
     pub address: String,

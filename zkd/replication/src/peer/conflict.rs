@@ -418,10 +418,10 @@ impl PeerCore {
     }
 
     fn store_epochs(&mut self, writes: [Write; 2]) {
-        let mark = self.allocate_batch_id();
+        let batch_id = self.allocate_batch_id();
         self.out.batches.push(WriteBatch {
             write: writes.into(),
-            mark,
+            batch_id,
             send_after_write: Vec::new(),
         });
     }

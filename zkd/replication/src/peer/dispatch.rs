@@ -79,16 +79,16 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
     for batch in batches {
         let WriteBatch {
             write,
-            mark,
+            batch_id,
             send_after_write,
         } = batch;
         let awaiting = driver.batches_awaiting_fsync();
         debug_assert!(
-            awaiting.back().is_none_or(|(last, _)| *last < mark),
+            awaiting.back().is_none_or(|(last, _)| *last < batch_id),
             "batch ids increase, so that an fsync releases no packet of a later batch"
         );
-        awaiting.push_back((mark, send_after_write));
-        driver.store(write, mark);
+        awaiting.push_back((batch_id, send_after_write));
+        driver.store(write, batch_id);
     }
 
     driver.deliver(&deliver);
@@ -112,7 +112,7 @@ pub fn release_durable_packets(driver: &mut impl Driver, input: &Input) {
     };
     while let Some((_, held)) = driver
         .batches_awaiting_fsync()
-        .pop_front_if(|(mark, _)| *mark <= *durable)
+        .pop_front_if(|(batch_id, _)| *batch_id <= *durable)
     {
         driver.send_all(held);
     }

@@ -56,7 +56,7 @@ impl Health {
                 )
             };
             if !batch.write.first().is_some_and(is_bulk) {
-                self.batches.push_back((batch.mark, now));
+                self.batches.push_back((batch.batch_id, now));
                 self.schedule_check(now);
             }
         }

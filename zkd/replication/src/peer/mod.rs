@@ -254,7 +254,7 @@ pub struct WriteBatch {
     /// The writes, in the order in which they must be performed.
     pub write: Vec<Write>,
     /// The batch id, which [`Input::Wrote`] reports after the fsync.
-    pub mark: BatchId,
+    pub batch_id: BatchId,
     /// Packets that promise durability: ACK, ACKEPOCH, LEADERINFO and the ACK of NEWLEADER. If one
     /// were sent before the fsync, a crash could lose state that another server relies on.
     pub send_after_write: Vec<Envelope>,
@@ -460,7 +460,7 @@ impl QuorumPeer {
     /// [`Self::start`] next.
     #[must_use]
     pub fn new(config: PeerConfig, server: Arc<ZkServer>, recovered: RecoveredState) -> Self {
-        let defect = recovered.doubt;
+        let defect = recovered.defect;
         let history = recovered.into_history(config.commit_log_count);
         let election = config
             .my_id
@@ -634,7 +634,7 @@ impl QuorumPeer {
             Input::Timeout => self.on_timeout(),
             Input::Detached(detached) => self.on_detached(detached),
             Input::Oracle(is_granted) => self.on_oracle(is_granted),
-            Input::Reloaded(mark, recovered) => self.on_reloaded(mark, *recovered),
+            Input::Reloaded(batch_id, recovered) => self.on_reloaded(batch_id, *recovered),
             input => match &mut self.role {
                 Role::Looking(role) => role.step(&mut self.core, input),
                 Role::Reloading(..) => {
@@ -815,7 +815,7 @@ impl QuorumPeer {
                 self.core.server.replace_tree(tree);
                 // A divergence detected while serving still applies, because the disk holds the
                 // same data.
-                self.core.defect = self.core.defect.max(state.doubt);
+                self.core.defect = self.core.defect.max(state.defect);
                 let history = state.into_history(self.core.config.commit_log_count);
                 self.role = self.core.start_next_role(history, next_role);
             }

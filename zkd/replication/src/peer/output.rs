@@ -49,10 +49,10 @@ impl PeerCore {
         address: impl Fn(T) -> Envelope,
     ) {
         self.out.send.extend(send.into_iter().map(&address));
-        if let Some((mark, write, after)) = batch {
+        if let Some((batch_id, write, after)) = batch {
             self.out.batches.push(WriteBatch {
                 write,
-                mark,
+                batch_id,
                 send_after_write: after.into_iter().map(address).collect(),
             });
         }

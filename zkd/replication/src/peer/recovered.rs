@@ -20,7 +20,7 @@ pub struct RecoveredState {
     /// The content of the `currentEpoch` file.
     pub current_epoch: Epoch,
     /// The defect that recovery found in the history, if any.
-    pub doubt: HistoryDefect,
+    pub defect: HistoryDefect,
 }
 
 impl RecoveredState {
@@ -37,7 +37,7 @@ impl RecoveredState {
             committed: recovered.committed,
             accepted_epoch: recovered.accepted_epoch,
             current_epoch: recovered.current_epoch,
-            doubt: defect,
+            defect,
         };
         (recovered.tree, state)
     }

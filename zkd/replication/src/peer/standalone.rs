@@ -59,7 +59,7 @@ impl Standalone {
 
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
         match input {
-            Input::Wrote(mark) => self.on_batch_durable(core, mark),
+            Input::Wrote(batch_id) => self.on_batch_durable(core, batch_id),
             Input::Request(_) | Input::Revalidate { .. } if !self.is_congested(core) => {
                 self.process(core, input);
             }
@@ -163,18 +163,20 @@ impl Standalone {
     pub(super) fn submit_prepared_batch(&mut self, core: &mut PeerCore) {
         self.source.on_applied(core.now.instant);
         let newest_first = self.requests_awaiting_disk.iter().rev();
-        let unsubmitted = newest_first.take_while(|(mark, _)| mark.is_none()).count();
+        let unsubmitted = newest_first
+            .take_while(|(batch_id, _)| batch_id.is_none())
+            .count();
         if unsubmitted == 0 {
             return;
         }
-        let mark = core.allocate_batch_id();
+        let batch_id = core.allocate_batch_id();
         let start = self.requests_awaiting_disk.len() - unsubmitted;
         for (slot, _) in self.requests_awaiting_disk.range_mut(start..) {
-            *slot = Some(mark);
+            *slot = Some(batch_id);
         }
         core.out.batches.push(WriteBatch {
             write: std::mem::take(&mut self.unsubmitted_writes),
-            mark,
+            batch_id,
             send_after_write: Vec::new(),
         });
     }

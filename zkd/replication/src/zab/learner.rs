@@ -95,7 +95,7 @@ pub enum LearnerInput {
     /// A [`Write::Truncate`] has finished, and the reloaded database is installed.
     Truncated {
         /// The id of the batch.
-        mark: BatchId,
+        batch_id: BatchId,
         /// The last zxid of the reloaded database.
         last_zxid: Zxid,
     },
@@ -300,7 +300,7 @@ impl Learner {
                 self.reset_deadline();
                 self.process_packets_awaiting_disk();
             }
-            LearnerInput::Wrote(mark) => self.on_batch_durable(mark),
+            LearnerInput::Wrote(batch_id) => self.on_batch_durable(batch_id),
             LearnerInput::Closed(reason) => self.end_role(reason),
             LearnerInput::Timeout => {
                 if self.poll_timeout().is_some_and(|at| at <= now) {
@@ -338,9 +338,9 @@ impl Learner {
         if self.state == LearnerState::Ended {
             return ready;
         }
-        (ready.write, ready.mark) = self.writes.take_batch();
+        (ready.write, ready.batch_id) = self.writes.take_batch();
         assert!(
-            ready.mark.is_some() || ready.send_after_write.is_empty(),
+            ready.batch_id.is_some() || ready.send_after_write.is_empty(),
             "a packet in send_after_write needs a write batch"
         );
         assert!(

@@ -214,7 +214,7 @@ pub struct LeaderReady {
     pub write: Vec<Write>,
     /// The batch id, to report in [`leader::LeaderInput::Wrote`] after the fsync. Set if and only
     /// if `write` is not empty.
-    pub mark: Option<BatchId>,
+    pub batch_id: Option<BatchId>,
     /// Packets that must not be sent before the fsync of `write`.
     pub send_after_write: Vec<(LinkId, Outgoing)>,
     /// Committed txns to apply, in zxid order, before the next step.
@@ -258,7 +258,7 @@ pub struct LearnerReady {
     /// The batch id, to report in [`learner::LearnerInput::Wrote`] after the fsync. A
     /// [`Write::Truncate`] is always a batch of its own and is reported as `Truncated`. Set if and
     /// only if `write` is not empty.
-    pub mark: Option<BatchId>,
+    pub batch_id: Option<BatchId>,
     /// Packets that must not be sent before the fsync of `write`.
     pub send_after_write: Vec<QuorumPacket>,
     /// Committed txns to apply, in zxid order, before the next step.

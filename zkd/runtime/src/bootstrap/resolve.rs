@@ -201,7 +201,6 @@ impl StoppedData {
     ///
     /// # Errors
     /// If the disk fails. The call can then be repeated.
-    #[doc(hidden)]
     pub fn discard_for_restore(
         config: Option<&Config>,
         dirs: &database::DataDirs<RealDisk>,

@@ -21,6 +21,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{User, getuid};
+use zkd_config::decode_text;
 use zkd_config::{
     Config, ConfigError, ConfigWarning, ContainerEnvConfig, EnvLookup, ImageVariables, Jaas,
     ParsedConfig, Property, ServerLaunch, SourceLocation, client_flags, jvm_flags,
@@ -499,20 +500,6 @@ fn read(path: &Path) -> Result<String, ConfigError> {
     let fail = |what: String| ConfigError::without_line_number(&path.display().to_string(), what);
     let bytes = read_bytes(path).map_err(|error| fail(format!("failed to read: {error}")))?;
     decode_text(bytes).map_err(|what| fail(what.to_owned()))
-}
-
-/// Decodes a file as UTF-8, or else as Latin-1 like Java's properties. Removes a byte-order mark
-/// and rejects UTF-16.
-fn decode_text(bytes: Vec<u8>) -> Result<String, &'static str> {
-    if bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) {
-        return Err("the file is UTF-16 (\"Unicode\"); save it as UTF-8");
-    }
-    let text = String::from_utf8(bytes)
-        .unwrap_or_else(|error| error.into_bytes().into_iter().map(char::from).collect());
-    Ok(match text.strip_prefix('\u{feff}') {
-        Some(rest) => rest.to_owned(),
-        None => text,
-    })
 }
 
 #[cfg(test)]

@@ -243,7 +243,7 @@ impl DriverMetrics {
             let txns = txns.filter(|write| matches!(write, Write::Txn(_))).count() as u64;
             if txns > 0 {
                 self.record_batch_submitted(
-                    batch.mark,
+                    batch.batch_id,
                     txns,
                     last_txn_time_ms(&batch.write, state),
                 );
@@ -480,7 +480,7 @@ mod tests {
             let mut ready = Ready::default();
             ready.batches.push(WriteBatch {
                 write: write.collect(),
-                mark: BatchId(id),
+                batch_id: BatchId(id),
                 send_after_write: Vec::new(),
             });
             recorder.record_ready(&ready, ServerState::Leading, NOW);

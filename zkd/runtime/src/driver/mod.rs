@@ -559,7 +559,7 @@ impl Driver for RuntimeDriver {
         self.links.send(packets);
     }
 
-    fn store(&mut self, writes: Vec<Write>, mark: BatchId) {
+    fn store(&mut self, writes: Vec<Write>, batch_id: BatchId) {
         let earlier = self.batches_awaiting_fsync.len() - 1;
         let received = self.server.stats().packets_received;
         let is_uncontended = self.inline_sync.record_and_check_uncontended(
@@ -568,7 +568,7 @@ impl Driver for RuntimeDriver {
             received,
             clock::monotonic_us(),
         );
-        let job = Job::Batch(writes, mark, StdInstant::now());
+        let job = Job::Batch(writes, batch_id, StdInstant::now());
         if is_uncontended {
             self.storage.queue.push_inline(job);
         } else {

@@ -69,7 +69,7 @@ impl SlowLog {
                 self.batches.pop_front();
             }
             self.batches.push_back(BatchTimes {
-                id: batch.mark,
+                id: batch.batch_id,
                 zxids: first..=zxids.next_back().unwrap_or(first),
                 proposed: now,
                 durable: None,
@@ -178,7 +178,7 @@ mod tests {
                     zxid: Zxid(number),
                     txn: bytes::Bytes::new(),
                 })],
-                mark: BatchId(number.unsigned_abs()),
+                batch_id: BatchId(number.unsigned_abs()),
                 send_after_write: Vec::new(),
             });
             log.record_ready(&ready, state, Instant(at));

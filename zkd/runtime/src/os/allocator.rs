@@ -6,7 +6,6 @@ use std::alloc::{GlobalAlloc, Layout, System};
 
 /// Allocator that passes every call to the system's.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct RecyclingAllocator;
 
 impl RecyclingAllocator {

@@ -392,8 +392,8 @@ impl Host<RealDisk> for BatchExecutorContext {
 
     fn deliver_completion(&mut self, completion: Completion) {
         let input = match completion {
-            Completion::BatchDurable(mark) => Input::Wrote(mark),
-            Completion::Reloaded(mark, recovered) => Input::Reloaded(mark, recovered),
+            Completion::BatchDurable(batch_id) => Input::Wrote(batch_id),
+            Completion::Reloaded(batch_id, recovered) => Input::Reloaded(batch_id, recovered),
         };
         match &mut self.held_completions {
             Some(held) => held.push(input),

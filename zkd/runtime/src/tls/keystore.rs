@@ -135,7 +135,6 @@ pub(super) fn read_trusted_certificates(
 ///
 /// # Errors
 /// Fails with a message if the store is unreadable or has no certificate.
-#[doc(hidden)]
 pub fn trusted_certificates(file: &StoreFile, key: &str) -> Result<Vec<Vec<u8>>, String> {
     let trusted = read_trusted_certificates(file, key).map_err(|error| error.to_string())?;
     let encoded = trusted.iter().map(|certificate| certificate.der.to_vec());

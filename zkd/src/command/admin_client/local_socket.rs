@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{self as unix, UnixStream};
+use std::os::unix::net::UnixStream;
 
 use nix::sys::socket::{getsockopt, sockopt};
 use zkd_config::bracket_host;
@@ -32,13 +31,13 @@ pub(super) fn connect(local_socket_addresses: &[(String, u16)]) -> Result<UnixSt
     // The path is the last column, and the only one with a slash.
     let paths = table
         .lines()
-        .filter_map(|line| Some(&line[line.find(" /").or(line.find(" @"))? + 1..]));
+        .filter_map(|line| Some(&line[line.find(" /")? + 1..]));
     let paths: BTreeSet<&str> = paths.collect();
 
     for name in local_socket_addresses.iter().flat_map(socket_names) {
         let has_name = |path: &&&str| {
             path.strip_suffix(&name)
-                .is_some_and(|prefix| prefix.ends_with(['/', '@']))
+                .is_some_and(|prefix| prefix.ends_with('/'))
         };
         for path in paths.iter().filter(has_name) {
             let path = (*path).to_owned();
@@ -63,10 +62,6 @@ pub(super) fn connect(local_socket_addresses: &[(String, u16)]) -> Result<UnixSt
 
 /// Connects to a socket that `/proc/net/unix` lists.
 fn connect_path(path: &str) -> io::Result<UnixStream> {
-    // A server that still runs an earlier release has its socket in the abstract namespace.
-    if let Some(name) = path.strip_prefix('@') {
-        return UnixStream::connect_addr(&unix::SocketAddr::from_abstract_name(name)?);
-    }
     UnixStream::connect(path).or_else(|error| {
         // The server may have a mount namespace of its own, as with systemd's PrivateTmp. The
         // kernel opens it only to a caller that may trace one of its processes.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use zklab_base::error::{ErrorContext, Exit, LabError};
-use zklab_base::process_stat::ProcessStat;
+use zklab_base::process_stat::{self, is_zombie, stat_in, stat_of};
 
 use super::stub::{JUMP_BYTES, build_stub, encode_jump};
 use super::vdso::{Vdso, vdso_range};
@@ -69,7 +69,7 @@ fn wait_for_vdso(pid: u32) -> Result<Option<usize>, LabError> {
         if let Some((begin, _)) = vdso_range(&pid.to_string())? {
             return Ok(Some(begin));
         }
-        if ProcessStat::of(pid).is_none_or(|stat| stat.is_zombie()) || Instant::now() > deadline {
+        if stat_of(pid).is_none_or(|stat| is_zombie(&stat)) || Instant::now() > deadline {
             return Ok(None);
         }
         std::thread::sleep(PATCHABLE_POLL_INTERVAL);
@@ -177,7 +177,7 @@ impl Drop for StopGuard {
 
 /// Returns true if the process or thread with this directory in `/proc` is stopped.
 fn is_stopped(dir: impl AsRef<Path>) -> bool {
-    ProcessStat::in_dir(dir.as_ref()).is_some_and(|stat| stat.is_stopped())
+    stat_in(dir.as_ref()).is_some_and(|stat| process_stat::is_stopped(&stat))
 }
 
 #[cfg(target_arch = "x86_64")]

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use zklab_base::process_stat::{ProcessStat, StatField, processes};
+use zklab_base::process_stat::{has_exited, processes, stat_in, stat_of};
 
 /// Name of the environment variable that marks the processes of a lab.
 const MARKER_VAR: &str = "ZKLAB_SERVER_OF";
@@ -56,11 +56,10 @@ fn read_environ(process: &Path) -> Option<Vec<u8>> {
             buffer.truncate(count);
             return Some(buffer);
         }
-        let stat = ProcessStat::in_dir(process)?;
-        let is_loaded = stat.field(StatField::CodeEnd) != Some(0);
-        let is_empty =
-            stat.field(StatField::EnvironmentStart) == stat.field(StatField::EnvironmentEnd);
-        if stat.field(StatField::MemorySize) == Some(0) || is_loaded && is_empty {
+        let stat = stat_in(process)?;
+        let is_loaded = stat.endcode != 0;
+        let is_empty = stat.env_start == stat.env_end;
+        if stat.vsize == 0 || is_loaded && is_empty {
             return None;
         }
         std::thread::yield_now();
@@ -91,10 +90,9 @@ pub(crate) fn is_group_alive(group: Pid) -> bool {
     if nix::sys::signal::killpg(group, None).is_err() {
         return false;
     }
-    let group = Some(u64::from(group.as_raw().unsigned_abs()));
     processes()
-        .filter_map(|(pid, _)| ProcessStat::of(pid))
-        .any(|stat| stat.field(StatField::Group) == group && !stat.has_exited())
+        .filter_map(|(pid, _)| stat_of(pid))
+        .any(|stat| stat.pgrp == group.as_raw() && !has_exited(&stat))
 }
 
 #[cfg(test)]
@@ -120,13 +118,13 @@ mod tests {
             .unwrap();
         let group = Pid::from_raw(process.id().cast_signed());
 
-        while !ProcessStat::of(group).unwrap().is_zombie() {
+        while !zklab_base::process_stat::is_zombie(&stat_of(group).unwrap()) {
             std::thread::yield_now();
         }
         assert!(is_group_alive(group));
 
         drop(process.stdin.take());
-        while ProcessStat::of(group).unwrap().field(StatField::Threads) > Some(1) {
+        while stat_of(group).unwrap().num_threads > 1 {
             std::thread::yield_now();
         }
         assert!(!is_group_alive(group));

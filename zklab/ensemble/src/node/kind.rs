@@ -209,10 +209,7 @@ fn find_zkd() -> Result<ServerKind, LabError> {
 /// Searches the `PATH` for a program.
 #[must_use]
 pub fn on_path(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path)
-        .map(|dir| dir.join(program))
-        .find(|file| file.is_file())
+    which::which(program).ok()
 }
 
 /// Finds Apache ZooKeeper in `dir`: either an unpacked release (`lib/*.jar`, and possibly a jar at

@@ -19,7 +19,7 @@ use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, LabError};
-use zklab_base::process_stat::ProcessStat;
+use zklab_base::process_stat::{self, stat_of};
 use zklab_base::rlimit;
 use zklab_net::links::Network;
 
@@ -79,19 +79,13 @@ impl ProcessHandle {
     /// Returns true if `/proc` shows the process as stopped by a signal.
     #[must_use]
     pub fn is_stopped(self) -> bool {
-        ProcessStat::of(self.pid).is_some_and(|stat| stat.is_stopped())
+        stat_of(self.pid).is_some_and(|stat| process_stat::is_stopped(&stat))
     }
 
     /// Returns the resident memory in bytes, or 0 if the process has exited.
     #[must_use]
     pub(crate) fn resident_bytes(self) -> u64 {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default();
-        status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:"))
-            .and_then(|rest| rest.trim().strip_suffix("kB")?.trim().parse::<u64>().ok())
-            .map_or(0, |kilobytes| kilobytes * 1024)
+        process_stat::resident_bytes(self.pid).unwrap_or(0)
     }
 }
 

@@ -44,7 +44,6 @@ impl TreeReaders {
     }
 
     /// Like [`Self::open`], with the identity of a lab's clients.
-    #[doc(hidden)]
     pub async fn open_as(
         addresses: &[SocketAddr],
         timeout: Duration,
@@ -69,7 +68,6 @@ impl TreeReaders {
 
     /// Like [`Self::read`], but reads only `root` and its descendants. A server's reading ends at
     /// its first change, because such a copy cannot be compared.
-    #[doc(hidden)]
     pub async fn read_subtree(
         &mut self,
         root: &str,

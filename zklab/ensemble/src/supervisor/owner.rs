@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use zklab_base::error::LabError;
-use zklab_base::process_stat::{ProcessStat, StatField};
+use zklab_base::process_stat::{has_exited, stat_of};
 
 /// Interval between two checks of the owner.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -41,7 +41,6 @@ pub(super) async fn wait_for_exit(owner: Option<OwnerProcess>) {
 
 /// Returns when a process started, in clock ticks since boot, or `None` if it has exited.
 fn start_ticks(pid: u32) -> Option<u64> {
-    let stat = ProcessStat::of(pid)?;
-    stat.field(StatField::StartTime)
-        .filter(|_| !stat.has_exited())
+    let stat = stat_of(pid)?;
+    (!has_exited(&stat)).then_some(stat.starttime)
 }

@@ -21,7 +21,7 @@ use nix::libc;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
 use nix::unistd::{Pid, dup2_stdin, setsid};
-use zklab_base::process_stat::{StatField, stat_field};
+use zklab_base::process_stat::stat_of;
 use zklab_net::probe::open_sockets;
 
 use super::client::SUPERVISE_SUBCOMMAND;
@@ -67,7 +67,7 @@ pub(super) struct SupervisorAndReaperPidfds(Vec<OwnedFd>);
 impl SupervisorAndReaperPidfds {
     /// Opens pidfds for the supervisor and, if its parent is one, for the reaper.
     pub(super) fn open(supervisor: Pid) -> Self {
-        let parent = stat_field(supervisor, StatField::Parent).and_then(|pid| pid.try_into().ok());
+        let parent = stat_of(supervisor).map(|stat| stat.ppid);
         let is_reaper = |parent: &i32| {
             let cmdline = fs::read(format!("/proc/{parent}/cmdline")).unwrap_or_default();
             cmdline.split(|byte| *byte == 0).nth(1) == Some(REAPER_SUBCOMMAND.as_bytes())

@@ -17,7 +17,7 @@ use std::os::unix::fs::DirEntryExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::net::TcpStream;
-use zklab_base::process_stat::{StatField, processes, stat_field};
+use zklab_base::process_stat::{start_ticks, stat_of};
 use zklab_base::tcp_table::socket_inodes;
 
 use super::sock_diag;
@@ -53,7 +53,7 @@ struct ProgramProcess {
 
 impl ProgramProcess {
     fn find(pid: u32, endpoint: usize) -> Option<Self> {
-        let start_time = stat_field(pid, StatField::StartTime)?;
+        let start_time = start_ticks(pid)?;
         Some(Self {
             pid,
             start_time,
@@ -62,7 +62,7 @@ impl ProgramProcess {
     }
 
     fn is_running(&self) -> bool {
-        stat_field(self.pid, StatField::StartTime) == Some(self.start_time)
+        start_ticks(self.pid) == Some(self.start_time)
     }
 }
 
@@ -160,11 +160,14 @@ impl ProgramTable {
             let environment = fs::read(format!("/proc/{pid}/environ")).ok();
             if let Some(endpoint) = environment.as_deref().and_then(marked_endpoint) {
                 members.extend(ProgramProcess::find(pid, endpoint));
-            } else if let Some(parent) = stat_field(pid, StatField::Parent) {
-                children.entry(parent).or_default().push(entry);
+            } else if let Some(stat) = stat_of(pid) {
+                children
+                    .entry(u64::from(stat.ppid.unsigned_abs()))
+                    .or_default()
+                    .push(entry);
                 // The environment is empty during execve(2). A kernel thread has no memory.
-                let may_be_starting = environment.is_some_and(|bytes| bytes.is_empty())
-                    && stat_field(pid, StatField::MemorySize) != Some(0);
+                let may_be_starting =
+                    environment.is_some_and(|bytes| bytes.is_empty()) && stat.vsize != 0;
                 if !may_be_starting {
                     unrelated.insert(entry);
                 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::sync::Notify;
-use zklab_base::process_stat::{StatField, processes, stat_field};
+use zklab_base::process_stat::{processes, start_ticks, stat_of};
 use zklab_base::tcp_table::socket_inodes;
 
 use super::record::HexSessionId;
@@ -78,7 +78,7 @@ impl Relay {
 
     /// Allows pausing a process and its descendants. Returns false if the process does not exist.
     pub fn allow_pausing(&self, pid: u32) -> bool {
-        let started = stat_field(pid, StatField::StartTime);
+        let started = start_ticks(pid);
         lock(&self.pausable_process_roots).extend(started.map(|started| (pid, started)));
         started.is_some()
     }
@@ -102,8 +102,7 @@ impl Relay {
         if session.app == OTHER_CLIENTS_APP_NAME {
             let mut adopted = lock(&self.pausable_process_roots);
             // The start time distinguishes a process from a later one with the same id.
-            adopted
-                .retain(|(pid, started)| stat_field(*pid, StatField::StartTime) == Some(*started));
+            adopted.retain(|(pid, started)| start_ticks(*pid) == Some(*started));
             roots.extend(adopted.iter().map(|(pid, _)| *pid));
         }
 
@@ -137,21 +136,17 @@ impl Relay {
 }
 
 fn is_in_group(pid: u32, group: u32) -> bool {
-    stat_field(pid, StatField::Group) == Some(u64::from(group))
+    stat_of(pid).is_some_and(|stat| stat.pgrp.unsigned_abs() == group)
 }
 
 /// Returns the roots with their descendants and the members of their process groups.
 fn process_trees(mut found: Vec<u32>) -> Vec<u32> {
-    let all: Vec<(u32, [Option<u64>; 2])> = processes()
-        .map(|(pid, _)| {
-            (
-                pid,
-                [StatField::Parent, StatField::Group].map(|n| stat_field(pid, n)),
-            )
-        })
-        .collect();
+    let stats = processes().filter_map(|(pid, _)| Some((pid, stat_of(pid)?)));
+    let all = stats.map(|(pid, stat)| (pid, [stat.ppid, stat.pgrp].map(i32::unsigned_abs)));
+    let all = Vec::from_iter(all);
+
     let mut next = 0;
-    while let Some(ancestor) = found.get(next).map(|pid| Some(u64::from(*pid))) {
+    while let Some(ancestor) = found.get(next).copied() {
         for (pid, links) in &all {
             if links.contains(&ancestor) && !found.contains(pid) {
                 found.push(*pid);

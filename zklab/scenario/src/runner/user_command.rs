@@ -504,12 +504,7 @@ impl Signals {
 
 /// Returns true if this process ignores the signal.
 fn is_ignored(signal: Signal) -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status
-        .lines()
-        .find_map(|line| line.strip_prefix("SigIgn:"))
-        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| mask >> (signal as i32 - 1) & 1 == 1)
+    zklab_base::process_stat::is_signal_ignored(signal as i32)
 }
 
 /// Describes the end of a program that was stopped at its time limit.

@@ -159,7 +159,7 @@ impl Leading {
             Input::SnapshotSent(link) => self.zab.step(now, LeaderInput::SnapshotSent(link)),
             Input::PortsProbed(sid, error) => core.on_ports_probed(sid, error),
             Input::Oracle(is_granted) => self.zab.step(now, LeaderInput::Oracle(is_granted)),
-            Input::Wrote(mark) => self.zab.step(now, LeaderInput::Wrote(mark)),
+            Input::Wrote(batch_id) => self.zab.step(now, LeaderInput::Wrote(batch_id)),
             Input::Request(request) if self.serving => {
                 core.schedule_lease_if_new(&request);
                 self.on_request(core, request);
@@ -236,7 +236,7 @@ impl Leading {
                 core.read_txns(read, self.diff_bytes_max(core, read.link));
             }
             let batch = ready
-                .mark
+                .batch_id
                 .map(|id| (id, ready.write, ready.send_after_write));
             core.send_and_write(ready.send, batch, |(link, out)| {
                 Envelope::Learner(link, out)

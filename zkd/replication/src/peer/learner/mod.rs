@@ -313,19 +313,22 @@ impl LearnerRole {
     pub(super) fn on_reloaded(
         &mut self,
         core: &mut PeerCore,
-        mark: BatchId,
+        batch_id: BatchId,
         recovered: RecoveredData,
     ) {
-        if self.disk_mismatch == Some(DiskMismatch::TruncatingLog(mark)) {
+        if self.disk_mismatch == Some(DiskMismatch::TruncatingLog(batch_id)) {
             core.abort_failover("this server had to reload its database");
-        } else if self.disk_mismatch != Some(DiskMismatch::Truncating(mark)) {
+        } else if self.disk_mismatch != Some(DiskMismatch::Truncating(batch_id)) {
             return;
         }
         self.disk_mismatch = None;
         let last_zxid = recovered.last_zxid;
         let (tree, _) = RecoveredState::split(recovered);
         core.server.replace_tree(tree);
-        let input = LearnerInput::Truncated { mark, last_zxid };
+        let input = LearnerInput::Truncated {
+            batch_id,
+            last_zxid,
+        };
         self.zab.step(core.now.instant, input);
     }
 
@@ -384,7 +387,7 @@ impl LearnerRole {
     /// decoded.
     fn process_ready(&mut self, core: &mut PeerCore, ready: LearnerReady) -> Result<(), String> {
         self.apply_reconfigs(core, &ready);
-        if let Some(batch_id) = ready.mark {
+        if let Some(batch_id) = ready.batch_id {
             self.track_disk_mismatch_batch(core, &ready.write, batch_id);
         }
         if let Some(heartbeat) = &mut self.heartbeat
@@ -396,7 +399,7 @@ impl LearnerRole {
         let link = self.link;
         let address = |packet| Envelope::Leader(link, packet);
         let batch = ready
-            .mark
+            .batch_id
             .map(|id| (id, ready.write, ready.send_after_write));
         core.send_and_write(ready.send, batch, address);
 
@@ -585,7 +588,7 @@ impl LearnerRole {
                 core.keep_tail(applied, uncommitted);
                 core.start_next_role(history, next_role)
             }
-            Some(DiskMismatch::Truncating(mark)) => Role::Reloading(mark, next_role),
+            Some(DiskMismatch::Truncating(batch_id)) => Role::Reloading(batch_id, next_role),
             None | Some(DiskMismatch::SnapshotUnwritten(_) | DiskMismatch::TruncatingLog(_)) => {
                 let batch_id = core.allocate_batch_id();
                 core.out.control.push(DriverCommand::Reload(batch_id));

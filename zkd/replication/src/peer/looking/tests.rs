@@ -84,7 +84,7 @@ impl TestPeer {
             committed: Vec::new(),
             accepted_epoch: last_zxid.epoch(),
             current_epoch: last_zxid.epoch(),
-            doubt: HistoryDefect::None,
+            defect: HistoryDefect::None,
         };
         let server = Arc::new(ZkServer::new(ServerOptions::default(), Instant(0)));
         let mut rig = Self {
@@ -110,7 +110,7 @@ impl TestPeer {
         self.record(ready.send);
         for batch in ready.batches {
             self.record(batch.send_after_write);
-            self.step(Input::Wrote(batch.mark));
+            self.step(Input::Wrote(batch.batch_id));
         }
     }
 

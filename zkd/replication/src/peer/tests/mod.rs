@@ -173,7 +173,7 @@ impl TestLeader {
                 return;
             }
             for batch in out.batches {
-                self.step(Input::Wrote(batch.mark));
+                self.step(Input::Wrote(batch.batch_id));
             }
         }
     }

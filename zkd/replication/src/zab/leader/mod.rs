@@ -304,7 +304,7 @@ impl Leader {
             LeaderInput::SnapshotSent(link) => self.on_snapshot_sent(link),
             LeaderInput::Flushed(link) => self.on_flushed(link),
             LeaderInput::TxnsRead(link, txns) => self.on_txns_read(link, txns),
-            LeaderInput::Wrote(mark) => self.on_batch_durable(mark),
+            LeaderInput::Wrote(batch_id) => self.on_batch_durable(batch_id),
             LeaderInput::Elsewhere(voters) => self.step_down_if_quorum_impossible(&voters),
             LeaderInput::Oracle(is_granted) => {
                 self.has_oracle_grant = is_granted;
@@ -347,16 +347,16 @@ impl Leader {
 
         self.advance_feeds();
         let mut ready = std::mem::take(&mut self.out);
-        (ready.write, ready.mark) = self.writes.take_batch();
+        (ready.write, ready.batch_id) = self.writes.take_batch();
         assert!(
-            ready.mark.is_some() || ready.send_after_write.is_empty(),
+            ready.batch_id.is_some() || ready.send_after_write.is_empty(),
             "a packet in send_after_write needs a write batch"
         );
 
-        if let Some(mark) = ready.mark {
+        if let Some(batch_id) = ready.batch_id {
             let has = |kind: fn(&Write) -> bool| ready.write.iter().any(kind);
             self.batches_awaiting_fsync.push_back(SubmittedBatch {
-                id: mark,
+                id: batch_id,
                 proposed_bytes: self.bytes.proposed,
                 has_accepted_epoch: has(|write| matches!(write, Write::AcceptedEpoch(_))),
                 has_current_epoch: has(|write| matches!(write, Write::CurrentEpoch(_))),

@@ -121,7 +121,7 @@ fn the_followers_fsync_of_the_epoch_gets_a_whole_init_limit() {
     let limit_ms = leader.init_limit_ms();
     leader.step(NOW, LeaderInput::Connected(LinkId(2)));
     leader.step(NOW, LeaderInput::Packet(LinkId(2), info(2, 1)));
-    let batch = leader.ready().mark.unwrap();
+    let batch = leader.ready().batch_id.unwrap();
 
     let late = NOW + (limit_ms - 1);
     leader.step(late, LeaderInput::Wrote(batch));
@@ -172,7 +172,7 @@ fn a_follower_that_does_not_read_is_fed_from_the_log_in_order() {
         let is_mark = |(_, outgoing): &mut (LinkId, Outgoing)| *outgoing == Outgoing::Flush;
         let marks: Vec<_> = ready.send.extract_if(.., is_mark).collect();
         received.extend(sent(&ready.send, 3));
-        if let Some(batch) = ready.mark {
+        if let Some(batch) = ready.batch_id {
             leader.step(NOW, LeaderInput::Wrote(batch));
         }
         for _ in marks.iter().filter(|(link, _)| *link == LinkId(2)) {
@@ -228,7 +228,7 @@ fn a_lagging_follower_does_not_wait_for_the_leaders_stalled_disk() {
             assert!(ready.read.is_empty(), "{proposed}: {:?}", ready.read);
             ready.send.retain(|(_, it)| *it != Outgoing::Flush);
             received.extend(sent(&ready.send, 5));
-            unwritten = ready.mark.or(unwritten);
+            unwritten = ready.batch_id.or(unwritten);
         };
         for counter in 1..=proposed {
             leader.propose(txn(z(2, counter)));
@@ -280,7 +280,7 @@ fn writes_wait_for_the_leaders_own_disk_as_well_as_for_the_quorum() {
     establish(&mut leader, &[2, 3]);
     leader.limits.unsettled_max = 1;
     leader.propose(txn(z(2, 1)));
-    let batch = leader.ready().mark.unwrap();
+    let batch = leader.ready().batch_id.unwrap();
     assert!(!leader.is_disk_behind_quorum() && leader.are_all_disks_busy());
     for follower in [2, 3] {
         let _ = send_to_leader(&mut leader, follower, ack(z(2, 1)));
@@ -344,10 +344,10 @@ fn newleader_follows_everything_committed_before_the_snapshot_was_sent() {
 fn txns_committed_between_newleader_and_uptodate_do_not_pile_up() {
     let mut learner = accepted_learner();
     learner.step(NOW, LearnerInput::SnapshotLoaded(z(1, 5)));
-    let mark = send_to_learner(&mut learner, bare(NEWLEADER, z(2, 0)))
-        .mark
+    let batch_id = send_to_learner(&mut learner, bare(NEWLEADER, z(2, 0)))
+        .batch_id
         .unwrap();
-    learner.step(NOW, LearnerInput::Wrote(mark));
+    learner.step(NOW, LearnerInput::Wrote(batch_id));
     assert_eq!(send_to_learner(&mut learner, proposal(z(2, 1))).write, []);
     assert_eq!(send_to_learner(&mut learner, proposal(z(2, 2))).write, []);
     let ready = send_to_learner(&mut learner, bare(COMMIT, z(2, 1)));
@@ -392,7 +392,7 @@ fn txns_batched_with_newleader_are_logged_after_the_snapshot() {
         !ready.committed.contains(&txn(z(1, 6))),
         "the snapshot would contain it"
     );
-    learner.step(NOW, LearnerInput::Wrote(ready.mark.unwrap()));
+    learner.step(NOW, LearnerInput::Wrote(ready.batch_id.unwrap()));
     assert_eq!(learner.ready().committed, [txn(z(1, 6))]);
 }
 

@@ -85,7 +85,7 @@ impl Ensemble {
             if ready.ping {
                 learner.send_ping_reply(&[]);
             }
-            let Some(mark) = ready.mark else {
+            let Some(batch_id) = ready.batch_id else {
                 if ready.ping {
                     continue;
                 }
@@ -94,8 +94,11 @@ impl Ensemble {
             learner.step(
                 NOW,
                 match ready.write[..] {
-                    [Write::Truncate(last_zxid)] => LearnerInput::Truncated { mark, last_zxid },
-                    _ => LearnerInput::Wrote(mark),
+                    [Write::Truncate(last_zxid)] => LearnerInput::Truncated {
+                        batch_id,
+                        last_zxid,
+                    },
+                    _ => LearnerInput::Wrote(batch_id),
                 },
             );
         }
@@ -124,8 +127,8 @@ impl Ensemble {
             self.established |= ready.established;
             self.leader_committed
                 .extend(ready.committed.iter().map(|txn| txn.zxid));
-            if let Some(mark) = ready.mark {
-                self.leader.step(NOW, LeaderInput::Wrote(mark));
+            if let Some(batch_id) = ready.batch_id {
+                self.leader.step(NOW, LeaderInput::Wrote(batch_id));
                 continue;
             }
             if self.in_flight.is_empty() && !has_read {
@@ -447,8 +450,8 @@ fn only_voters_confirm_a_sync_and_a_single_voter_needs_no_reply() {
     assert_eq!(synced(&reply_to_ping(leader, NOW, 3, ping)), [LinkId(7)]);
 
     let mut alone = Leader::new(leader_config(1, 1), history(0, 0, &[]), BatchId(1), NOW);
-    while let Some(mark) = alone.ready().mark {
-        alone.step(NOW, LeaderInput::Wrote(mark));
+    while let Some(batch_id) = alone.ready().batch_id {
+        alone.step(NOW, LeaderInput::Wrote(batch_id));
     }
     alone.queue_sync_request(SyncRequestOrigin::Learner(LinkId(7)));
     assert_eq!(alone.pending_syncs(), 0);
@@ -525,8 +528,8 @@ fn sync_completes_between_the_surrounding_commits() {
     leader.propose(txn(z(1, 1)));
     leader.queue_sync_request(SyncRequestOrigin::Learner(LinkId(2)));
     leader.propose(txn(z(1, 2)));
-    let mark = leader.ready().mark.expect("two txns go to the log");
-    leader.step(NOW, LeaderInput::Wrote(mark));
+    let batch_id = leader.ready().batch_id.expect("two txns go to the log");
+    leader.step(NOW, LeaderInput::Wrote(batch_id));
     for counter in [1, 2] {
         let ack = QuorumPacket::without_payload(packet::ACK, z(1, counter));
         leader.step(NOW, LeaderInput::Packet(LinkId(2), ack));

@@ -167,7 +167,7 @@ fn leader_info_waits_for_the_disk() {
         leader.ready().send.is_empty(),
         "a batch id of an earlier role"
     );
-    leader.step(NOW, LeaderInput::Wrote(ready.mark.unwrap()));
+    leader.step(NOW, LeaderInput::Wrote(ready.batch_id.unwrap()));
     assert_eq!(leader.ready().send, [(LinkId(8), sent)]);
 }
 
@@ -273,8 +273,8 @@ fn concurrent_observer_synchronizations_are_limited() {
 #[test]
 fn leader_steps_down_before_the_zxid_counter_overflows() {
     let mut leader = leader(1);
-    while let Some(mark) = leader.ready().mark {
-        leader.step(NOW, LeaderInput::Wrote(mark));
+    while let Some(batch_id) = leader.ready().batch_id {
+        leader.step(NOW, LeaderInput::Wrote(batch_id));
     }
     assert_eq!(leader.next_zxid(), Some(z(2, 1)));
     leader.proposals.start_epoch(z(2, u32::MAX - 2));
@@ -284,10 +284,10 @@ fn leader_steps_down_before_the_zxid_counter_overflows() {
     assert_eq!(leader.next_zxid(), None);
     // No zxid is left for the next write.
     leader.on_zxids_exhausted();
-    let mark = leader.ready().mark.unwrap();
+    let batch_id = leader.ready().batch_id.unwrap();
     leader.step(Instant(500), LeaderInput::Timeout);
     assert_eq!(leader.ready().failed, None, "a txn is outstanding");
-    leader.step(Instant(501), LeaderInput::Wrote(mark));
+    leader.step(Instant(501), LeaderInput::Wrote(batch_id));
     assert_eq!(leader.ready().committed.len(), 1, "nothing is lost");
     assert_eq!(
         leader.poll_timeout(),
@@ -314,11 +314,11 @@ fn unsubmitted_write_is_not_in_the_history() {
     leader.propose(txn(z(2, 1)));
     let _ = leader.ready();
     leader.propose(txn(z(2, 2)));
-    let (history, uncommitted, mark) = leader.into_history();
+    let (history, uncommitted, batch_id) = leader.into_history();
     assert_eq!(history.last_zxid, z(2, 1));
     assert_eq!(uncommitted, [txn(z(2, 1))]);
     assert_eq!(history.committed.newest_zxid(), Some(z(2, 1)));
-    assert_eq!(mark, BatchId(4));
+    assert_eq!(batch_id, BatchId(4));
 }
 
 /// ZOOKEEPER-2355.
@@ -414,7 +414,7 @@ fn newleader_is_acked_only_after_the_fsync() {
         early.send.is_empty() && !early.up_to_date,
         "UPTODATE waits for the disk"
     );
-    learner.step(NOW, LearnerInput::Wrote(ready.mark.unwrap()));
+    learner.step(NOW, LearnerInput::Wrote(ready.batch_id.unwrap()));
     let ready = learner.ready();
     assert!(ready.up_to_date);
     assert_eq!(ready.send, [ack(z(2, 0))]);
@@ -434,7 +434,7 @@ fn failed_truncation_requests_a_snapshot() {
     learner.step(
         NOW,
         LearnerInput::Truncated {
-            mark: ready.mark.unwrap(),
+            batch_id: ready.batch_id.unwrap(),
             last_zxid: z(1, 1),
         },
     );
@@ -479,9 +479,9 @@ fn an_observer_ignores_proposals_once_it_is_up_to_date() {
         bare(packet::NEWLEADER, z(2, 0)),
         bare(packet::UPTODATE, Zxid::NONE),
     ] {
-        marks.extend(send_to_learner(&mut learner, packet).mark);
-        let mark = *marks.last().unwrap();
-        learner.step(NOW, LearnerInput::Wrote(mark));
+        marks.extend(send_to_learner(&mut learner, packet).batch_id);
+        let batch_id = *marks.last().unwrap();
+        learner.step(NOW, LearnerInput::Wrote(batch_id));
     }
     // An uncommitted proposal from the synchronization arrives again as an INFORM.
     for ignored in [proposal(z(2, 2)), bare(packet::COMMIT, z(2, 1))] {

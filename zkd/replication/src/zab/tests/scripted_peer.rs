@@ -24,10 +24,10 @@ pub(super) fn send_to_leader(leader: &mut Leader, link: u64, packet: QuorumPacke
 /// Completes all of the leader's write batches and returns its combined output.
 pub(super) fn flush_writes(leader: &mut Leader) -> LeaderReady {
     let mut ready = leader.ready();
-    while let Some(mark) = ready.mark.take() {
-        leader.step(NOW, LeaderInput::Wrote(mark));
+    while let Some(batch_id) = ready.batch_id.take() {
+        leader.step(NOW, LeaderInput::Wrote(batch_id));
         let more = leader.ready();
-        ready.mark = more.mark;
+        ready.batch_id = more.batch_id;
         ready.send.extend(more.send);
         ready.close.extend(more.close);
         ready.notes.extend(more.notes);
@@ -105,7 +105,7 @@ pub(super) fn accepted_learner() -> Learner {
     assert_eq!(ready.write, [Write::AcceptedEpoch(Epoch(2))]);
     assert!(ready.send.is_empty());
     assert_eq!(ready.send_after_write, [ack_epoch()]);
-    learner.step(NOW, LearnerInput::Wrote(ready.mark.unwrap()));
+    learner.step(NOW, LearnerInput::Wrote(ready.batch_id.unwrap()));
     learner
 }
 
@@ -157,8 +157,8 @@ pub(super) fn sent(all: &[(LinkId, Outgoing)], link: u64) -> Vec<(i32, Zxid)> {
 /// Returns a follower that serves in epoch 2.
 pub(super) fn serving_follower() -> Learner {
     let mut learner = syncing_learner();
-    let mark = send_to_learner(&mut learner, bare(packet::NEWLEADER, z(2, 0))).mark;
-    learner.step(NOW, LearnerInput::Wrote(mark.unwrap()));
+    let batch_id = send_to_learner(&mut learner, bare(packet::NEWLEADER, z(2, 0))).batch_id;
+    learner.step(NOW, LearnerInput::Wrote(batch_id.unwrap()));
     assert!(send_to_learner(&mut learner, bare(packet::UPTODATE, Zxid::NONE)).up_to_date);
     learner
 }

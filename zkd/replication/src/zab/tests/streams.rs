@@ -232,10 +232,13 @@ fn replay_learner(stream: &Stream) -> Vec<QuorumPacket> {
             sent.extend(learner.ready().send);
         }
         sent.extend(ready.send_after_write);
-        if let Some(mark) = ready.mark {
+        if let Some(batch_id) = ready.batch_id {
             inputs.push_front(match ready.write[..] {
-                [Write::Truncate(last_zxid)] => LearnerInput::Truncated { mark, last_zxid },
-                _ => LearnerInput::Wrote(mark),
+                [Write::Truncate(last_zxid)] => LearnerInput::Truncated {
+                    batch_id,
+                    last_zxid,
+                },
+                _ => LearnerInput::Wrote(batch_id),
             });
         }
     }
@@ -376,7 +379,7 @@ impl<'a> Replay<'a> {
                 Outgoing::Snapshot(zxid) => QuorumPacket::without_payload(packet::SNAP, zxid),
             });
         }
-        self.pending_batches.extend(ready.mark);
+        self.pending_batches.extend(ready.batch_id);
         if has_snapshot {
             self.leader.step(NOW, LeaderInput::SnapshotSent(LINK));
             self.drain();
@@ -401,8 +404,8 @@ impl<'a> Replay<'a> {
 
     fn finish_writes(&mut self) {
         self.drain();
-        while let Some(mark) = self.pending_batches.pop_front() {
-            self.leader.step(NOW, LeaderInput::Wrote(mark));
+        while let Some(batch_id) = self.pending_batches.pop_front() {
+            self.leader.step(NOW, LeaderInput::Wrote(batch_id));
             self.drain();
         }
     }

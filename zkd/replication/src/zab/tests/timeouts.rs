@@ -50,7 +50,7 @@ fn a_slow_follower_is_closed_only_if_it_is_behind_the_quorum() {
     for (pace, closed) in [(1, None), (4, Some(3))] {
         let mut leader = serving_leader();
         (1..=200).for_each(|counter| leader.propose(txn(z(2, counter))));
-        let batch = leader.ready().mark.unwrap();
+        let batch = leader.ready().batch_id.unwrap();
         leader.step(NOW, LeaderInput::Wrote(batch));
         let first = (1..=40).find_map(|tick| {
             for (link, counter) in [(2, pace * tick), (3, tick)] {
@@ -271,7 +271,7 @@ fn a_follower_less_than_sync_limit_behind_the_quorum_stays_connected() {
     let mut leader = serving_leader();
     for counter in 1..=4 {
         leader.propose(txn(z(2, counter)));
-        let batch = leader.ready().mark.unwrap();
+        let batch = leader.ready().batch_id.unwrap();
         leader.step(leader.now, LeaderInput::Wrote(batch));
         for (link, acked) in [(2, counter), (3, counter - 1)] {
             leader.step(

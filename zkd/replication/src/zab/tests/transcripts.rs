@@ -46,7 +46,7 @@ struct TranscriptRunner {
 }
 
 struct Batch {
-    mark: BatchId,
+    batch_id: BatchId,
     truncate: Option<Zxid>,
     to_learner: Vec<(i64, Outgoing)>,
     to_leader: Vec<QuorumPacket>,
@@ -196,7 +196,7 @@ impl TranscriptRunner {
             for conn in &ready.synced {
                 self.print(&format!("leader: a sync of connection {} is done", conn.0));
             }
-            let Some(mark) = ready.mark else {
+            let Some(batch_id) = ready.batch_id else {
                 if self.to_leader.is_empty() {
                     let leader = self.leader.as_mut().unwrap();
                     let more = leader.ready();
@@ -206,7 +206,7 @@ impl TranscriptRunner {
                 return;
             };
             let batch = Batch {
-                mark,
+                batch_id,
                 truncate: None,
                 to_learner: named(self, ready.send_after_write),
                 to_leader: Vec::new(),
@@ -260,13 +260,13 @@ impl TranscriptRunner {
             if ready.up_to_date {
                 self.print(&format!("{sid} is up to date"));
             }
-            if let Some(mark) = ready.mark {
+            if let Some(batch_id) = ready.batch_id {
                 let truncate = match ready.write[..] {
                     [Write::Truncate(to)] => Some(to),
                     _ => None,
                 };
                 let batch = Batch {
-                    mark,
+                    batch_id,
                     truncate,
                     to_learner: Vec::new(),
                     to_leader: ready.send_after_write,
@@ -331,18 +331,21 @@ impl TranscriptRunner {
         let batch = batches.pop_front().unwrap();
         self.to_learner.extend(batch.to_learner);
         if who == "leader" {
-            self.leader(LeaderInput::Wrote(batch.mark));
+            self.leader(LeaderInput::Wrote(batch.batch_id));
             return true;
         }
         let sid: i64 = who.parse().unwrap();
         self.to_leader
             .extend(batch.to_leader.into_iter().map(|packet| (sid, packet)));
-        let mark = batch.mark;
+        let batch_id = batch.batch_id;
         self.learner(
             sid,
             match batch.truncate {
-                Some(last_zxid) => LearnerInput::Truncated { mark, last_zxid },
-                None => LearnerInput::Wrote(mark),
+                Some(last_zxid) => LearnerInput::Truncated {
+                    batch_id,
+                    last_zxid,
+                },
+                None => LearnerInput::Wrote(batch_id),
             },
         );
         true

@@ -11,7 +11,6 @@ use crate::pipeline::ServerCnxn;
 
 /// Sessions whose newest connection, according to this server's history, has closed here.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct DetachedSessions {
     /// The epoch in which the connections were served. The list is invalid in any other, because
     /// this server may have missed a move.

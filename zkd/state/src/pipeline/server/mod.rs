@@ -253,7 +253,6 @@ impl ZkServer {
 
     /// Returns the state of the server's data, on which replication bases decisions that protect
     /// writes. The metrics share it only to report it.
-    #[doc(hidden)]
     #[must_use]
     pub fn data_status(&self) -> &Arc<DataStatus> {
         &self.metrics.data

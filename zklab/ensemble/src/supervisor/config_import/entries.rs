@@ -232,10 +232,8 @@ fn read_text(file: &Path) -> Result<String, LabError> {
         return Err(LabError::usage(cause).hint("--from takes a server's zoo.cfg or its dataDir"));
     }
 
-    let text = String::from_utf8(bytes);
-    let text =
-        text.unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect());
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    zkd_config::decode_text(bytes)
+        .map_err(|why| LabError::usage(format!("{}: {why}", file.display())))
 }
 
 /// Escapes a value for one line of `zoo.cfg`.

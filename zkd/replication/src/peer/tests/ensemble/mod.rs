@@ -101,7 +101,7 @@ impl Ensemble {
                 committed: vec![(Zxid::new(Epoch(1), 1), Bytes::new())],
                 accepted_epoch: Epoch(1),
                 current_epoch: Epoch(1),
-                doubt: HistoryDefect::None,
+                defect: HistoryDefect::None,
             };
             let server = Arc::new(ZkServer::new(options, Instant(0)));
             let mut peer = QuorumPeer::new(config, server, recovered);

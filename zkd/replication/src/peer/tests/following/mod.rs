@@ -140,7 +140,7 @@ impl Driver for Follower {
 impl Follower {
     /// Starts server 1, whose last transaction is the first of epoch 4.
     fn start(defect: HistoryDefect) -> (Self, Actions) {
-        Self::start_with(|setup| setup.recovered.doubt = defect)
+        Self::start_with(|setup| setup.recovered.defect = defect)
     }
 
     /// Starts the server of [`Self::start`] with the changes that `adjust` makes.
@@ -150,7 +150,7 @@ impl Follower {
             committed: vec![(Zxid::new(Epoch(4), 1), Bytes::new())],
             accepted_epoch: Epoch(4),
             current_epoch: Epoch(4),
-            doubt: HistoryDefect::None,
+            defect: HistoryDefect::None,
         };
         let mut config = config();
         config.prep.reconfig = Some(ReconfigRules {
@@ -186,8 +186,8 @@ impl Follower {
             let ready = self.peer.ready();
             let is_quiet = ready.batches.is_empty() && ready.control.is_empty();
             assert_eq!(dispatch::execute(self, ready), None);
-            while let Some((mark, _)) = self.in_flight.front() {
-                let input = Input::Wrote(*mark);
+            while let Some((batch_id, _)) = self.in_flight.front() {
+                let input = Input::Wrote(*batch_id);
                 dispatch::release_durable_packets(self, &input);
                 self.peer.step(self.now, input);
             }

@@ -24,7 +24,7 @@ fn read_only_mode_starts_after_a_delay_and_only_with_intact_data() {
     ] {
         let (mut server, _) = Follower::start_with(|setup| {
             setup.options.modes.read_only = is_enabled;
-            setup.recovered.doubt = defect;
+            setup.recovered.defect = defect;
         });
         server.wait(config().tick_time_ms - 1);
         assert!(!server.server.is_read_only());
