@@ -205,7 +205,7 @@ impl ServerLaunch {
             };
             let to_flag = |word: &String| env::parse_jvm_flag(word, place.clone());
             let mut stray = Vec::from_iter(words.iter().filter_map(to_flag));
-            stray.retain(|flag| !crate::unsupported::is_ignored(flag));
+            stray.retain(|flag| !unsupported::is_ignored(flag));
             stray.retain(|flag| !is_for_clients || !is_of_client(&flag.key));
             let is_part = is_read && texts.iter().any(|text| text.contains(value));
 
@@ -307,7 +307,7 @@ fn parse_property_flag(
 
     match env::parse_jvm_flag(argument, place.clone()) {
         Some(flag) if !is_unknown(argument) => Ok(Some(flag)),
-        Some(flag) if is_unknown(&flag.key) || !crate::unsupported::is_ignored(&flag) => Err(
+        Some(flag) if is_unknown(&flag.key) || !unsupported::is_ignored(&flag) => Err(
             "has a setting that is not UTF-8, or that a command computes although zkd cannot run \
              this script with bash",
         ),

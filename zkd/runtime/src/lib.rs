@@ -37,12 +37,10 @@ pub use kerberos::client::KerberosClient;
 pub use kerberos::helper::{HelperOptions as KerberosHelperOptions, run as run_kerberos_helper};
 pub use kubernetes::KubernetesOptions;
 pub use logging::LoggingGuard;
-pub use os::allocator::RecyclingAllocator;
 pub use os::fd_budget::grow_descriptor_table;
 pub use os::ignored_signals::IgnoredSignals;
 pub use os::ip_family::{look_up, set_ipv4_only};
 pub use os::static_glibc::use_builtin_name_services;
 pub use tls::{
-    LocalTlsClient, SecureStream, TlsClient, TlsReport, check_tls, tls_problems,
-    trusted_certificates,
+    LocalTlsClient, SecureStream, TlsClient, TlsReport, tls_problems, trusted_certificates,
 };

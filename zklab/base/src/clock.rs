@@ -3,7 +3,7 @@
 //! zkd timestamps its event feed with the same clock. Server events, client observations and
 //! signals therefore share one timeline without any adjustment.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use nix::time::{ClockId, clock_gettime};
 
@@ -14,6 +14,13 @@ pub fn now_us() -> u64 {
     let seconds = u64::try_from(time.tv_sec()).expect("the monotonic clock is never negative");
     let micros = u64::try_from(time.tv_nsec() / 1000).expect("nanoseconds are never negative");
     seconds * 1_000_000 + micros
+}
+
+/// Converts a past time on this clock to milliseconds since the Unix epoch.
+#[must_use]
+pub fn to_unix_ms(at_us: u64) -> u64 {
+    let unix_us = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
+    unix_us.saturating_sub(now_us().saturating_sub(at_us)) / 1000
 }
 
 /// Converts microseconds to milliseconds, rounded to one decimal for reports.

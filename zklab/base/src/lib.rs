@@ -9,3 +9,4 @@ pub mod id;
 pub mod process_stat;
 pub mod rlimit;
 pub mod tcp_table;
+pub mod time_text;

@@ -1,5 +1,6 @@
 //! Plain-language descriptions of rules and expectations.
 
+use zklab_base::time_text::{format_duration};
 use zklab_ensemble::fault::amount::Unit;
 use zklab_scenario::ExpectationResult;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
@@ -7,7 +8,7 @@ use zklab_scenario::runner::host_monitor::StallMessage;
 pub(crate) use zklab_scenario::spec::checks::describe_rule;
 use zklab_scenario::spec::expect::limit_title;
 
-use super::time_text::{format_got, format_round_duration, format_wanted};
+use super::time_text::{format_got, format_wanted};
 
 /// Capitalizes the first letter, unless the text starts with a name such as `n3`.
 pub(crate) fn capitalize(text: &str) -> String {
@@ -59,7 +60,7 @@ pub(crate) fn readable_verdict_message(run: &RunRecord) -> String {
 /// Rewrites a message of the form `host stall 300 ms > 100ms (…)` as a sentence.
 fn explain_host_stall(text: &str) -> Option<String> {
     let StallMessage { stall, limit, rest } = StallMessage::parse(text)?;
-    let limit = format_round_duration(Unit::Time.parse(limit).ok()?);
+    let limit = format_duration(Unit::Time.parse(limit).ok()?);
     Some(format!(
         "the host stalled for {stall}, and timings are unreliable after a stall of more than \
          {limit}{rest}"

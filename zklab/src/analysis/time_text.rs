@@ -1,5 +1,6 @@
 //! Formats durations and times for reports.
 
+use zklab_base::time_text::{format_duration};
 use zklab_scenario::ExpectationResult;
 use zklab_scenario::spec::expect::{LimitNumbers, LimitUnit};
 
@@ -13,7 +14,7 @@ fn numbers_of_time(result: &ExpectationResult) -> Option<LimitNumbers> {
 #[must_use]
 pub(crate) fn format_wanted(result: &ExpectationResult) -> String {
     match numbers_of_time(result).and_then(|numbers| numbers.maximum) {
-        Some(us) => format!("at most {}", format_round_duration(us)),
+        Some(us) => format!("at most {}", format_duration(us)),
         None => result.wanted.clone(),
     }
 }
@@ -22,38 +23,13 @@ pub(crate) fn format_wanted(result: &ExpectationResult) -> String {
 #[must_use]
 pub(crate) fn format_got(result: &ExpectationResult) -> String {
     match numbers_of_time(result).and_then(|numbers| numbers.measured) {
-        Some(us) => format_round_duration(us),
+        Some(us) => format_duration(us),
         None => result.got.clone(),
     }
 }
 
-/// Like [`format_duration`], but without decimals for whole seconds or milliseconds.
-#[must_use]
-pub(crate) fn format_round_duration(us: u64) -> String {
-    match us {
-        ..1_000_000 if us.is_multiple_of(1000) => format!("{} ms", us / 1000),
-        _ if us.is_multiple_of(1_000_000) => format!("{} s", us / 1_000_000),
-        _ => format_duration(us),
-    }
-}
 
-/// Formats a duration in microseconds as `310 µs`, `16.7 ms` or `2.04 s`.
-#[must_use]
-pub(crate) fn format_duration(us: u64) -> String {
-    let ms = us as f64 / 1e3;
-    match us {
-        0..1_000 => format!("{us} µs"),
-        1_000..100_000 => format!("{ms:.1} ms"),
-        100_000..1_000_000 => format!("{ms:.0} ms"),
-        _ => format!("{:.2} s", ms / 1e3),
-    }
-}
 
-/// Formats microseconds since the start of the lab, such as `4.118 s`.
-#[must_use]
-pub(crate) fn format_time_since_start(us: u64) -> String {
-    format!("{:.3} s", us as f64 / 1e6)
-}
 
 /// Reformats a UTC timestamp: `2026-12-17T19:45:36Z` becomes `2026-12-17 19:45:36 UTC`.
 #[must_use]
@@ -77,7 +53,7 @@ mod tests {
             (50_000, "50 ms"),
             (4_000_000, "4 s"),
         ] {
-            assert_eq!(format_round_duration(us), text);
+            assert_eq!(format_duration(us), text);
         }
     }
 }

@@ -7,6 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use zklab_base::time_text::{format_ms};
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_base::event::HexZxid;
 use zklab_base::id::NodeId;
@@ -21,7 +22,6 @@ use zklab_net::probe::login::Login;
 use super::Context;
 use super::wait::await_caught_up;
 use crate::cli::DigestArgs;
-use crate::report::format_ms;
 
 /// Delay between two attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

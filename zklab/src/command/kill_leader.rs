@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use zklab_base::time_text::{format_ms};
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_ensemble::observe::waterfall::join_names;
@@ -16,7 +17,6 @@ use super::report::write_lab_page;
 use super::up::millis;
 use super::{Context, call_supervisor};
 use crate::cli::KillLeaderArgs;
-use crate::report::format_ms;
 use crate::report::terminal::election;
 use crate::report::terminal::progress::Progress;
 

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use serde::Serialize;
 use serde_json::json;
+use zklab_base::time_text::{format_ms};
 use zklab_base::clock::now_us;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::event::owner::ZnodeOwner;
@@ -25,7 +26,6 @@ use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use super::up::millis;
 use super::{Context, events};
 use crate::cli::KillLeaderArgs;
-use crate::report::format_ms;
 use crate::report::takeover::{describe_outcome, timeline_lines};
 use crate::report::terminal::progress::Progress;
 

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::sync::watch::{self, Receiver};
 use tokio::time::{Instant, timeout, timeout_at};
+use zklab_base::time_text::{format_ms};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_base::id::NodeId;
@@ -26,7 +27,6 @@ use zklab_net::probe::readiness;
 use super::Context;
 use super::up::millis;
 use crate::cli::WaitArgs;
-use crate::report::format_ms;
 use crate::report::terminal::progress::Progress;
 
 /// Timeout of one attempt to open a session.

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use zklab_base::time_text::{format_offset, format_time_of_day};
 use zklab_ensemble::account::{
-    Account, Finding, IncidentStep, are_simultaneous, format_time, length_us,
+    Account, Finding, IncidentStep, are_simultaneous, length_us,
 };
 use zklab_scenario::artifacts::load_series::LoadSeries;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
@@ -53,13 +54,9 @@ impl RowStyle {
 
     fn format_time(self, us: u64) -> String {
         let Some(start_ms) = self.start_unix_ms else {
-            return format_time(us);
+            return format_offset(us);
         };
-        let ms = (start_ms + us / 1000) % 86_400_000;
-        let hours = ms / 3_600_000;
-        let minutes = ms / 60_000 % 60;
-        let seconds = ms / 1000 % 60;
-        format!("{hours:02}:{minutes:02}:{seconds:02}.{:03}", ms % 1000)
+        format_time_of_day(start_ms + us / 1000)
     }
 }
 
@@ -337,7 +334,7 @@ fn failure_period(run: &RunRecord, account: &Account) -> Option<Range<u64>> {
 /// Returns the steps of the incidents during `period`, or else of the last one before it, and a
 /// phrase that says which they are.
 fn steps_near<'a>(account: &'a Account, period: &Range<u64>) -> (String, Vec<&'a IncidentStep>) {
-    let time = match [period.start, period.end].map(format_time) {
+    let time = match [period.start, period.end].map(format_offset) {
         [from, to] if from == to => format!("at {from}"),
         [from, to] => format!("between {from} and {to}"),
     };

@@ -197,11 +197,6 @@ impl Printer {
     }
 }
 
-/// Formats milliseconds as `2.1 ms`, `61 ms` or `12.0 s`.
-#[must_use]
-pub fn format_ms(ms: f64) -> String {
-    zklab_ensemble::account::format_ms(ms)
-}
 
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]

@@ -202,7 +202,7 @@ impl IdentityFiles {
     }
 
     /// Returns `disk` with the spare log of the last stop in place of a `dataLogDir` that is gone.
-    pub fn with_spare_log<D: Disk>(&self, disk: &D) -> WithSpareLog<D> {
+    pub(crate) fn with_spare_log<D: Disk>(&self, disk: &D) -> WithSpareLog<D> {
         self.with_spare_log_up_to(disk, self.inner.stopped_at.map(Zxid))
     }
 

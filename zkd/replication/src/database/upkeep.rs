@@ -305,7 +305,7 @@ impl Upkeep {
             server.data_status().facts().stopped_at = Some(last);
             if is_spare
                 && base == last
-                && let Err(error) = spare_snapshot::batch_id(storage.disk(), last)
+                && let Err(error) = spare_snapshot::mark(storage.disk(), last)
             {
                 log::warn!("{error}; continuing without this file");
             }

@@ -22,7 +22,7 @@ impl Election {
     /// A leader also notifies the LOOKING voters whose history is newer than the one it was elected
     /// with. They could not join it until now ([`Self::would_complete_leader_quorum`]), and their
     /// next notification may be a minute away.
-    pub fn set_peer_epoch(&mut self, epoch: Epoch) {
+    pub(crate) fn set_peer_epoch(&mut self, epoch: Epoch) {
         let history = |vote: Vote| (vote.peer_epoch, vote.zxid);
         let elected_with = history(self.winning_vote);
         self.winning_vote.peer_epoch = epoch;
@@ -50,7 +50,7 @@ impl Election {
     }
 
     /// Sets whether the oracle allows this server to form a quorum by itself in `view`.
-    pub fn set_oracle_grant(&mut self, view: &View, is_granted: bool) {
+    pub(crate) fn set_oracle_grant(&mut self, view: &View, is_granted: bool) {
         let rule = view.verifier();
         self.config.verifier = if is_granted {
             rule.with_oracle_grant(self.config.my_id)
@@ -61,14 +61,14 @@ impl Election {
 
     /// Sets the pending configuration. Its voters receive this server's votes too, because they may
     /// be the only servers that know it was committed.
-    pub fn set_next_view(&mut self, next: Option<&View>) {
+    pub(crate) fn set_next_view(&mut self, next: Option<&View>) {
         let voters = next.map(|next| next.verifier().voters().clone());
         self.next_voters = voters.unwrap_or_default();
     }
 
     /// Makes this server stand back in the next election, so that it does not win back the
     /// leadership that it transfers. `successor` must have this server's history.
-    pub fn yield_to(&mut self, successor: ServerId) {
+    pub(crate) fn yield_to(&mut self, successor: ServerId) {
         if self.peers.contains_key(&successor) {
             self.stand_back(ATTEMPT_LIMIT_MS);
         }
@@ -90,7 +90,11 @@ impl Election {
 
     /// Enters a role without an election, because a reconfiguration has designated `leader`.
     /// Returns this server's role. Apache counterpart: `QuorumPeer.updateVote`.
-    pub fn enter_role_without_election(&mut self, now: Instant, leader: ServerId) -> ServerState {
+    pub(crate) fn enter_role_without_election(
+        &mut self,
+        now: Instant,
+        leader: ServerId,
+    ) -> ServerState {
         self.now = now;
         self.winning_vote.leader = leader;
         // Earlier notifications describe the previous leadership, and could make the new leader

@@ -64,7 +64,7 @@ pub(crate) use self::suspicion::LeaderSilence;
 use self::timing::{
     BACKOFF_WARN_THRESHOLD_MS, NON_VOTER_REPLY_GAP_MIN_MS, PRE_LOOKING_VOTE_AGE_MAX_MS,
 };
-pub use self::timing::{
+pub(crate) use self::timing::{
     FINALIZE_WAIT_MS, NOTIFICATION_INTERVAL_MAX_MS, NOTIFICATION_INTERVAL_MIN_MS,
 };
 
@@ -321,7 +321,7 @@ impl Election {
 
     /// Like [`Self::look_for_leader`], for a server whose data tree has diverged from the leader's.
     /// Its vote carries epoch 0, so that an intact history beats it.
-    pub fn look_as_diverged(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
+    pub(crate) fn look_as_diverged(&mut self, now: Instant, last_zxid: Zxid, current_epoch: Epoch) {
         self.start_round(now, (current_epoch, last_zxid), Epoch(0));
     }
 
@@ -380,7 +380,7 @@ impl Election {
     /// Records that this server has entered the role `state`, which its notifications carry from
     /// now on. An election's decision does this implicitly; the call is needed for a role that is
     /// entered without an election.
-    pub fn enter_role(&mut self, state: ServerState) {
+    pub(crate) fn enter_role(&mut self, state: ServerState) {
         if state != ServerState::Looking {
             self.state = state;
             self.phase = ElectionPhase::Decided;

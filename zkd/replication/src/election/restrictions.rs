@@ -13,7 +13,7 @@ use super::{Election, Notification, Vote};
 /// The conditions that currently keep this server from joining or electing a leader.
 #[derive(Debug, Default)]
 pub(super) struct Restrictions {
-    /// See [`Election::refuse_established_leader`].
+    /// Whether the server joins no established leader until an election has its vote.
     pub(super) refuses_established_leader: bool,
     /// See [`Election::set_excluded`].
     is_excluded_from_election: bool,
@@ -29,7 +29,8 @@ pub(super) struct Restrictions {
 impl Election {
     /// Joins no established leader until an election is decided with this server's vote, because
     /// this server has a history that the others lack.
-    pub fn refuse_established_leader(&mut self) {
+    #[cfg(test)]
+    pub(super) fn refuse_established_leader(&mut self) {
         self.restrictions.refuses_established_leader = true;
     }
 

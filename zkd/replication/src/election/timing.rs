@@ -24,11 +24,11 @@ pub(crate) const PORT_PROBE_INTERVAL_MS: u64 = 5_000;
 
 /// Maximum time in ms that a quorum waits for better votes. Apache's `finalizeWait`, which is not
 /// configurable.
-pub const FINALIZE_WAIT_MS: u64 = 200;
+pub(crate) const FINALIZE_WAIT_MS: u64 = 200;
 /// Default of `fastleader.minNotificationInterval`.
-pub const NOTIFICATION_INTERVAL_MIN_MS: u64 = 200;
+pub(crate) const NOTIFICATION_INTERVAL_MIN_MS: u64 = 200;
 /// Default of `fastleader.maxNotificationInterval`.
-pub const NOTIFICATION_INTERVAL_MAX_MS: u64 = 60_000;
+pub(crate) const NOTIFICATION_INTERVAL_MAX_MS: u64 = 60_000;
 /// Maximum age in ms of a LOOKING notification that arrived before this server entered LOOKING and
 /// is still counted.
 pub(super) const PRE_LOOKING_VOTE_AGE_MAX_MS: u64 = 1_000;

@@ -17,7 +17,7 @@ impl Election {
     /// Returns true if a quorum has voted in this round and this server is the best candidate so
     /// far. The other voters are about to elect it, and may connect before it has decided itself.
     #[must_use]
-    pub fn is_about_to_be_elected(&self) -> bool {
+    pub(crate) fn is_about_to_be_elected(&self) -> bool {
         self.phase == ElectionPhase::Looking
             && self.proposal.leader == self.config.my_id
             && self.is_quorum_sufficient()

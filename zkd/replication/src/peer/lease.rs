@@ -22,7 +22,7 @@ use crate::zab::LeaseGrace;
 /// A learner asks whether this session exists, with [`lease_probe_timeout_field`] as its timeout,
 /// to find out whether it gets leases. No server allocates this id, so other implementations
 /// respond "no".
-pub const LEASE_PROBE_SESSION_ID: SessionId = SessionId(i64::MIN);
+pub(crate) const LEASE_PROBE_SESSION_ID: SessionId = SessionId(i64::MIN);
 
 /// In a LEASE packet, this timeout asks the leader to end the session. The leader confirms that by
 /// rejecting the entry. An older zkd takes it for a renewal and accepts it.

@@ -10,7 +10,7 @@ use super::{Dir, Disk, Storage, StorageError, epoch};
 
 impl<D: Disk> Storage<D> {
     /// Starts a new chain, and a new log file with the next transaction.
-    pub fn start_log_chain(&mut self) {
+    pub(crate) fn start_log_chain(&mut self) {
         self.log.roll();
         self.log.chain = LogChain::after(self.log.last);
     }
@@ -31,7 +31,7 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Returns the number of logs that were replayed at startup, and 0 from then on.
-    pub fn take_replayed_log_count(&mut self) -> usize {
+    pub(crate) fn take_replayed_log_count(&mut self) -> usize {
         std::mem::take(&mut self.replayed_log_count)
     }
 
@@ -41,12 +41,12 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Resets the counters that make a snapshot due.
-    pub fn restart_schedule(&mut self) {
+    pub(crate) fn restart_schedule(&mut self) {
         self.schedule.restart(&self.options);
     }
 
     /// Writes the epoch files again that `is_missing` selects.
-    pub fn replace_epoch_files(
+    pub(crate) fn replace_epoch_files(
         &self,
         is_missing: impl Fn(Dir, &str) -> bool,
     ) -> Result<(), StorageError> {

@@ -60,7 +60,6 @@ pub use integrity::IntegrityError;
 pub use log_format::LogRecord;
 pub use purge::{RETAIN_MIN, purge, purge_for_space, purgeable};
 pub use recovery_note::RecoveryNote;
-pub use restore::rebuild_tree_at;
 pub use schedule::{DueAction, snapshot_bytes};
 pub use snapshot::{
     Compression, SalvagedSnapshot, SnapshotWriter, UNSYNCED_MAX_WHILE_SERVING, read_snapshot,
@@ -111,7 +110,7 @@ pub struct StorageOptions {
     /// copy a leader's data before it may vote.
     pub db_autocreate: bool,
     /// Whether the operator confirmed that an empty database is intended
-    /// ([`RealDisk::has_initialize_marker`]).
+    /// (the file `initialize`).
     pub initialize: bool,
     /// `snapshot.trust.empty`: whether logs may be replayed without a snapshot.
     pub trust_empty_snapshot: bool,
@@ -495,7 +494,7 @@ impl<D: Disk> Storage<D> {
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn install_snapshot(&mut self, zxid: Zxid) -> Result<(), StorageError> {
+    pub(crate) fn install_snapshot(&mut self, zxid: Zxid) -> Result<(), StorageError> {
         self.unless_failed(|storage| {
             storage.log.sync()?;
             storage.rebase_on_snapshot(zxid)
@@ -521,7 +520,7 @@ impl<D: Disk> Storage<D> {
     }
 
     /// Returns what the amount that has been logged calls for, given the size of `tree`.
-    pub fn poll_schedule(&mut self, tree: &RwLock<DataTree>) -> Option<DueAction> {
+    pub(crate) fn poll_schedule(&mut self, tree: &RwLock<DataTree>) -> Option<DueAction> {
         if !self.options.scales_snapshots {
             return self.snapshot_due().then_some(DueAction::TakeSnapshot);
         }
@@ -590,58 +589,11 @@ const TXN_OVERHEAD: u64 = 64;
 /// The result is the fraction `factor` (`snapshotSizeFactor`, in millionths) of `data_size`, and at
 /// least 1 MiB. It is 0 if `factor` is 0 or `None`.
 #[must_use]
-pub fn diff_bytes_max(data_size: u64, factor: Option<u32>) -> u64 {
+pub(crate) fn diff_bytes_max(data_size: u64, factor: Option<u32>) -> u64 {
     match factor {
         None | Some(0) => 0,
         Some(factor) => (data_size / 1000 * u64::from(factor) / 1000).max(1 << 20),
     }
-}
-
-/// Reads the transactions after `after`, up to and including `until`, from the log files.
-///
-/// Returns `None` if `after` is not in the log, if a later transaction is missing, or if the total
-/// exceeds `bytes_max`. `until` must have been fsynced, because the log may still be written after
-/// it.
-///
-/// # Errors
-/// If a log cannot be read.
-pub fn txns_between<D: Disk>(
-    disk: &D,
-    after: Zxid,
-    until: Zxid,
-    bytes_max: u64,
-) -> Result<Option<Vec<(Zxid, Bytes)>>, StorageError> {
-    let mut logs = LogReader::new(disk, after)?;
-    let mut txns: Vec<(Zxid, Bytes)> = Vec::new();
-    let mut last = None;
-    let mut bytes = 0;
-
-    while last != Some(until) {
-        let Some(record) = logs.next_record()? else {
-            return Ok(None);
-        };
-        match last {
-            None if record.zxid == after => {}
-            None => return Ok(None),
-            Some(last) if record.zxid <= last => continue,
-            Some(last)
-                if !log_format::continues_history(record.zxid, last) || record.zxid > until =>
-            {
-                return Ok(None);
-            }
-            Some(_) => {
-                bytes += record.txn.len() as u64 + TXN_OVERHEAD;
-                if bytes > bytes_max {
-                    return Ok(None);
-                }
-                // Nearly all of each chunk is kept, so copying the transaction would save no
-                // memory.
-                txns.push((record.zxid, record.txn));
-            }
-        }
-        last = Some(record.zxid);
-    }
-    Ok(Some(txns))
 }
 
 /// Returns the total sizes in bytes of the snapshots and of the transaction logs, for `conf` and
@@ -676,25 +628,4 @@ pub fn disk_usage<D: Disk>(disk: &D) -> Result<(u64, u64), StorageError> {
         total_size(Dir::Snap, |name| name.starts_with("snapshot."))?,
         total_size(Dir::Log, |name| name.starts_with("log."))?,
     ))
-}
-
-/// Returns the size in bytes of the newest snapshot that appears to be complete.
-///
-/// # Errors
-/// If the directory or a file cannot be read.
-pub fn newest_snapshot_size<D: Disk>(disk: &D) -> Result<Option<u64>, StorageError> {
-    for file in snapshot::list(disk)? {
-        let failed = |e| StorageError::io("read", &disk.path(Dir::Snap, &file.name), e);
-        if snapshot::find_defect(disk, &file.name)
-            .map_err(failed)?
-            .is_none()
-        {
-            let size = disk
-                .open(Dir::Snap, &file.name)
-                .and_then(|file| file.size())
-                .map_err(failed)?;
-            return Ok(Some(size));
-        }
-    }
-    Ok(None)
 }

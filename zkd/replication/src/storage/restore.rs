@@ -1,4 +1,4 @@
-//! Point-in-time copies of a running server's database, and replacement of an open database.
+//! Replacement of an open database.
 //!
 //! Invariant: one rename performs a restore, so a crash leaves either the complete old database or
 //! the complete new one. The old snapshots and logs stay until they are purged.
@@ -9,13 +9,11 @@
 //! established without it.
 
 use zkd_proto::ids::Zxid;
-use zkd_proto::record::txn::TxnRecord;
-use zkd_state::tree::{DataTree, digest};
+use zkd_state::tree::DataTree;
 
-use super::disk::{Dir, Disk};
-use super::log_format::continues_history;
-use super::snapshot::{SalvagedSnapshot, read_snapshot};
-use super::{LogReader, LogRecord, RecoveredData, Storage, StorageError, TXN_OVERHEAD};
+use super::disk::Disk;
+use super::snapshot::SalvagedSnapshot;
+use super::{RecoveredData, Storage, StorageError};
 
 /// The zxid counter of a standalone server's restored database, in a new epoch.
 const STANDALONE_RESTORE_COUNTER: u32 = 1 << 30;
@@ -30,69 +28,6 @@ impl SalvagedSnapshot {
         let digest_zxid = self.digest.map(|(zxid, _)| zxid);
         zxids.chain(digest_zxid).max().unwrap_or_default()
     }
-}
-
-/// Rebuilds the tree as of `last`, from a fuzzy snapshot started at `begun` and the logged
-/// transactions in between, which must have been fsynced.
-///
-/// Returns `None` if the log lacks some of those transactions or they exceed `bytes_max`.
-///
-/// # Errors
-/// If a file cannot be read, or the tree's digest differs from the one in the log.
-pub fn rebuild_tree_at<D: Disk>(
-    disk: &D,
-    snapshot: &str,
-    begun: Zxid,
-    last: Zxid,
-    bytes_max: u64,
-) -> Result<Option<DataTree>, StorageError> {
-    let layout_error = |what| StorageError::Layout {
-        path: disk.path(Dir::Snap, snapshot),
-        what,
-    };
-
-    let mut logs = LogReader::new(disk, begun)?;
-    let read = read_snapshot(disk, snapshot)?;
-    if let Some((offset, what)) = read.damage {
-        return Err(layout_error(format!("corrupt at offset {offset}: {what}")));
-    }
-
-    let mut tree = read.tree;
-    let mut expected_digest = None;
-    // The log has no record for `begun` if that is the zxid of a new epoch or of a SNAP.
-    let mut applied = begun;
-    let mut bytes = 0;
-    while applied != last {
-        let Some(LogRecord { zxid, txn, .. }) = logs.next_record()? else {
-            return Ok(None);
-        };
-        if zxid <= applied {
-            continue;
-        }
-
-        bytes += txn.len() as u64 + TXN_OVERHEAD;
-        if !continues_history(zxid, applied) || zxid > last || bytes > bytes_max {
-            return Ok(None);
-        }
-        applied = zxid;
-
-        let record = TxnRecord::from_bytes(&txn);
-        let record = record.map_err(|error| {
-            layout_error(format!("failed to decode transaction {zxid}: {error}"))
-        })?;
-        let _applied = tree.apply(&record, &mut ());
-        expected_digest = record.digest;
-    }
-
-    let expected_digest = expected_digest.filter(|digest| digest.version == digest::VERSION);
-    if expected_digest.is_some_and(|digest| digest.tree_digest != tree.digest()) {
-        let what = format!(
-            "digest mismatch: after replaying the log, the tree differs from the digest in \
-             transaction {last}"
-        );
-        return Err(layout_error(what));
-    }
-    Ok(Some(tree))
 }
 
 impl<D: Disk> Storage<D> {

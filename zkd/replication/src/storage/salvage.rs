@@ -33,7 +33,7 @@ pub struct ReadableData {
 
 impl StorageError {
     /// Returns what an error of recovery shows about the data, or the error if the disk has failed.
-    pub fn into_finding(self) -> Result<(DataReason, String), Self> {
+    pub(crate) fn into_finding(self) -> Result<(DataReason, String), Self> {
         match self {
             Self::Untrusted(why) => Ok(why.finding()),
             Self::Epoch { .. } | Self::Layout { .. } => {
@@ -181,7 +181,7 @@ impl ReadableData {
 impl<D: Disk> Storage<D> {
     /// Opens a member's unreadable directories as if they had only the epoch files, and changes
     /// nothing. The other files must be moved away before the leader's snapshot is written.
-    pub fn open_without_database(disk: D, options: StorageOptions) -> (Self, RecoveredData) {
+    pub(crate) fn open_without_database(disk: D, options: StorageOptions) -> (Self, RecoveredData) {
         let (accepted, current) = stored_epochs(&disk);
         let mut storage = Self::new(disk, options, Zxid::NONE, Epochs { accepted, current });
         storage.ignores_files = true;

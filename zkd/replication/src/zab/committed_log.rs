@@ -65,7 +65,7 @@ impl CommittedLog {
 
     /// Retains the transactions from `zxid` on until this is called with `None`, up to
     /// [`RETAIN_CAPACITY_FACTOR_MAX`] times the capacity and twice the usual size limit.
-    pub fn retain_from(&mut self, zxid: Option<Zxid>) {
+    pub(crate) fn retain_from(&mut self, zxid: Option<Zxid>) {
         self.retain(zxid, None);
     }
 
@@ -95,7 +95,7 @@ impl CommittedLog {
     }
 
     /// Removes all transactions after `zxid`.
-    pub fn truncate_after(&mut self, zxid: Zxid) {
+    pub(crate) fn truncate_after(&mut self, zxid: Zxid) {
         while self.newest_zxid().is_some_and(|max| max > zxid) {
             self.bytes -= self.txns.pop_back().map_or(0, |new| new.txn.len());
         }
@@ -109,7 +109,7 @@ impl CommittedLog {
 
     /// Returns the oldest zxid in the log.
     #[must_use]
-    pub fn oldest_zxid(&self) -> Option<Zxid> {
+    pub(crate) fn oldest_zxid(&self) -> Option<Zxid> {
         self.txns.front().map(|txn| txn.zxid)
     }
 
@@ -139,7 +139,7 @@ impl CommittedLog {
 
     /// Returns the newest zxid in the log that is not greater than `zxid`.
     #[must_use]
-    pub fn at_or_before(&self, zxid: Zxid) -> Option<Zxid> {
+    pub(crate) fn at_or_before(&self, zxid: Zxid) -> Option<Zxid> {
         let end = self.txns.partition_point(|txn| txn.zxid <= zxid);
         end.checked_sub(1).map(|index| self.txns[index].zxid)
     }

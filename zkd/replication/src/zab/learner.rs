@@ -172,8 +172,6 @@ pub struct Learner {
     pub(super) oversized_diff: Option<super::learner_sync::DiffProgress>,
     /// The expected size of a SNAP, estimated from this server's own tree.
     pub(crate) snap_bytes: u64,
-    /// True if the leader lacks the data that this server wrote while it was standalone.
-    has_standalone_conflict: bool,
     /// The epoch of the leader's LEADERINFO, whether or not this server accepted it.
     offered_epoch: Option<Epoch>,
     /// True if a SNAP, a TRUNC or a large DIFF has changed the database, and the result is not yet
@@ -226,7 +224,6 @@ impl Learner {
             holds_clients: false,
             oversized_diff: None,
             snap_bytes: 0,
-            has_standalone_conflict: false,
             offered_epoch: None,
             needs_reload: false,
             out: LearnerReady::default(),
@@ -393,7 +390,7 @@ impl Learner {
 
     /// Replies to the leader's last PING with the sessions that were active since the previous one,
     /// and their timeouts in ms.
-    pub fn send_ping_reply(&mut self, touched: &[(SessionId, i32)]) {
+    pub(crate) fn send_ping_reply(&mut self, touched: &[(SessionId, i32)]) {
         if self.state == LearnerState::Broadcast {
             self.out
                 .send
@@ -409,13 +406,13 @@ impl Learner {
 
     /// Returns the configuration text that NEWLEADER carried.
     #[must_use]
-    pub fn newleader_config_text(&self) -> Option<Bytes> {
+    pub(crate) fn newleader_config_text(&self) -> Option<Bytes> {
         self.newleader_config_text.clone()
     }
 
     /// Returns true if a SNAP is valid now. The driver must not install one otherwise.
     #[must_use]
-    pub fn expects_snapshot(&self) -> bool {
+    pub(crate) fn expects_snapshot(&self) -> bool {
         self.state == LearnerState::AwaitingDiffTruncOrSnap
     }
 
@@ -441,13 +438,13 @@ impl Learner {
 
     /// Accepts only a SNAP from the leader. Use this if the data tree has diverged, which a DIFF or
     /// TRUNC would not repair.
-    pub fn accept_only_snap(&mut self) {
+    pub(crate) fn accept_only_snap(&mut self) {
         self.requires_snap = true;
     }
 
     /// Ends the role so that the next one requests a SNAP from the same leader. Use this if the
     /// local data differs from the leader's history, whatever the zxids indicate.
-    pub fn leave_for_snapshot(&mut self, reason: String) {
+    pub(crate) fn leave_for_snapshot(&mut self, reason: String) {
         if self.state != LearnerState::Ended {
             self.force_snap_epoch = Some(self.epoch);
             self.should_reconnect = true;
@@ -459,34 +456,16 @@ impl Learner {
     /// reconnect to the same leader directly: an election could change the epoch, and the snapshot
     /// request is valid only in this one.
     #[must_use]
-    pub fn should_reconnect(&self) -> bool {
+    pub(crate) fn should_reconnect(&self) -> bool {
         self.should_reconnect
     }
 
-    /// Returns true if this server's history consists of transactions of epoch 0, written while it
-    /// was standalone. They were acknowledged to clients and never replicated, so a leader must not
-    /// truncate them as an uncommitted tail.
-    #[must_use]
-    pub fn has_standalone_history(&self) -> bool {
-        let history = self.writes.history();
-        history.current_epoch.0 <= 0
-            && history.last_zxid.epoch().0 == 0
-            && history.last_zxid.counter() > 0
-    }
-
     /// Ends the role because the leader lacks writes that this server has acknowledged.
-    pub fn reject_unrelated_leader(&mut self) {
+    pub(crate) fn reject_unrelated_leader(&mut self) {
         let last = self.writes.history().last_zxid;
-        self.has_standalone_conflict = true;
         self.end_role(format!(
             "the leader lacks the transactions up to {last} that this server has acknowledged"
         ));
-    }
-
-    /// Returns true if the role ended by [`Self::reject_unrelated_leader`].
-    #[must_use]
-    pub fn has_standalone_conflict(&self) -> bool {
-        self.has_standalone_conflict
     }
 
     /// Returns the epoch of the leader's LEADERINFO, whether or not this server accepted it.
@@ -509,7 +488,7 @@ impl Learner {
     /// Returns true until LEADERINFO arrives, which is the first proof that the elected server
     /// leads.
     #[must_use]
-    pub fn awaits_leader_info(&self) -> bool {
+    pub(crate) fn awaits_leader_info(&self) -> bool {
         matches!(
             self.state,
             LearnerState::Connecting | LearnerState::AwaitingLeaderInfo
@@ -522,7 +501,7 @@ impl Learner {
     /// The false report is safe because this server has already accepted that epoch, so its
     /// ACKEPOCH is neither counted nor compared. The leader of any other epoch receives the real
     /// zxid.
-    pub fn force_snap_in_epoch(&mut self, epoch: Epoch) {
+    pub(crate) fn force_snap_in_epoch(&mut self, epoch: Epoch) {
         self.force_snap_epoch = Some(epoch);
     }
 
@@ -536,7 +515,7 @@ impl Learner {
     /// logged transactions that the caller must still apply to its tree, and the next unused batch
     /// id.
     #[must_use]
-    pub fn into_history(self) -> (History, Vec<Proposal>, BatchId) {
+    pub(crate) fn into_history(self) -> (History, Vec<Proposal>, BatchId) {
         self.writes.into_parts()
     }
 

@@ -126,7 +126,7 @@ impl ObserverMaster {
     }
 
     /// Restarts the timeout of a connection.
-    pub fn on_activity(&mut self, now: Instant, id: LinkId) {
+    pub(crate) fn on_activity(&mut self, now: Instant, id: LinkId) {
         if let Some(link) = self.links.get_mut(&id) {
             link.active_at = Some(now);
         }
@@ -231,7 +231,7 @@ impl ObserverMaster {
 
     /// Handles an observer's packet. Returns the message to forward to the leader, if any. An
     /// invalid packet closes the connection.
-    pub fn on_packet(
+    pub(crate) fn on_packet(
         &mut self,
         id: LinkId,
         packet: QuorumPacket,
@@ -248,7 +248,7 @@ impl ObserverMaster {
 
     /// Sends a committed transaction to the observers. `designated` is the next leader if the
     /// transaction is a reconfiguration.
-    pub fn inform(&mut self, committed: &Proposal, designated: Option<ServerId>) {
+    pub(crate) fn inform(&mut self, committed: &Proposal, designated: Option<ServerId>) {
         let Some(history) = &mut self.history else {
             return;
         };
@@ -264,7 +264,7 @@ impl ObserverMaster {
 
     /// Closes the connections that have timed out, and sends a PING to the serving observers. Call
     /// this for each PING from the leader.
-    pub fn expire_and_ping_observers(&mut self, follower: &Learner) {
+    pub(crate) fn expire_and_ping_observers(&mut self, follower: &Learner) {
         let config = &follower.config;
         let silent = self.links.extract_if(.., |_, link| {
             let ticks = match link.phase {

@@ -67,7 +67,7 @@ impl Leader {
     /// Queues a `sync` request. It completes when all earlier proposals are committed and a quorum
     /// has confirmed this leader. The confirmation keeps a deposed leader from allowing stale
     /// reads, and takes at most one round trip without a disk write.
-    pub fn queue_sync_request(&mut self, from: SyncRequestOrigin) {
+    pub(crate) fn queue_sync_request(&mut self, from: SyncRequestOrigin) {
         self.queue_sync_waiter(SyncWaiter::Request(from));
     }
 

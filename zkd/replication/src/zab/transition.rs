@@ -48,7 +48,7 @@ impl Leader {
 
     /// Starts a step-down because [`Self::next_zxid`] has no zxid left. The leader first commits
     /// its outstanding proposals; the next epoch then restarts the counter (ZOOKEEPER-1277).
-    pub fn on_zxids_exhausted(&mut self) {
+    pub(crate) fn on_zxids_exhausted(&mut self) {
         if self.phase == LeaderPhase::Broadcast
             && !self.is_over()
             && !planted::is(Planted::EpochUsedUp)
@@ -60,7 +60,7 @@ impl Leader {
 
     /// Starts a leader transfer, which ends the leadership once all proposals are committed, or
     /// after a short timeout. Returns false if no follower could take over.
-    pub fn start_transfer(&mut self, now: Instant) -> bool {
+    pub(crate) fn start_transfer(&mut self, now: Instant) -> bool {
         self.now = now;
         if self.planned_step_down.is_none()
             && let Some(successor) = self.best_successor(|_| true)
@@ -100,7 +100,7 @@ impl Leader {
 
     /// Proposes the reconfiguration to `next`, which needs a quorum of both configurations. Nothing
     /// more may be proposed until it is committed.
-    pub fn propose_view(&mut self, proposal: Proposal, next: View) {
+    pub(crate) fn propose_view(&mut self, proposal: Proposal, next: View) {
         self.config.next_view = Some(next);
         self.update_rule();
         self.propose(proposal);

@@ -1,7 +1,7 @@
 //! Packet boundaries and payload formats of the quorum port.
 //!
-//! Packets have no length prefix, so [`packet_len`] finds their end by scanning the fields. It does
-//! not allocate, and checks each length against its limit before waiting for the bytes, so a
+//! Packets have no length prefix, so [`packet_len_within`] finds their end by scanning the fields.
+//! It does not allocate, and checks each length against its limit before waiting for the bytes, so a
 //! corrupt length cannot exhaust memory. The payloads have no jute definitions, except for
 //! `LearnerInfo`. Apache counterpart: the stream code in `Learner`, `LearnerHandler` and `Leader`.
 
@@ -18,16 +18,11 @@ use zkd_state::quorum::VoterFlags;
 ///
 /// # Errors
 /// Fails if a length is negative or over the limit. The rest of the stream is then unreadable.
-pub fn packet_len(bytes: &[u8]) -> Result<Option<usize>, DecodeError> {
-    packet_len_within(bytes, DEFAULT_PAYLOAD_MAX)
-}
-
-/// Like [`packet_len`], for payloads of up to `data_max` bytes.
-///
-/// # Errors
-/// See [`packet_len`].
 #[inline]
-pub fn packet_len_within(bytes: &[u8], data_max: usize) -> Result<Option<usize>, DecodeError> {
+pub(crate) fn packet_len_within(
+    bytes: &[u8],
+    data_max: usize,
+) -> Result<Option<usize>, DecodeError> {
     let mut scan = FieldScanner {
         bytes,
         offset: 12, // type and zxid
@@ -174,7 +169,7 @@ pub(crate) fn learner_info_with_flags(
 ///
 /// # Errors
 /// Fails if the payload ends within a field.
-pub fn read_learner_info(packet: &QuorumPacket) -> Result<LearnerHello, DecodeError> {
+pub(crate) fn read_learner_info(packet: &QuorumPacket) -> Result<LearnerHello, DecodeError> {
     let mut reader = payload(packet);
     let mut out = LearnerHello {
         sid: None,
@@ -220,7 +215,7 @@ pub(super) fn new_leader(epoch: Epoch, view: &zkd_state::quorum::View) -> Quorum
 ///
 /// # Errors
 /// Fails if the payload is too short.
-pub fn read_leader_info(packet: &QuorumPacket) -> Result<i32, DecodeError> {
+pub(crate) fn read_leader_info(packet: &QuorumPacket) -> Result<i32, DecodeError> {
     payload(packet).int("protocol version")
 }
 
@@ -291,7 +286,7 @@ pub(super) fn read_rejoin_state(packet: &QuorumPacket) -> Option<RejoinState> {
 ///
 /// # Errors
 /// Fails if the payload is too short.
-pub fn read_ack_epoch(packet: &QuorumPacket) -> Result<Epoch, DecodeError> {
+pub(crate) fn read_ack_epoch(packet: &QuorumPacket) -> Result<Epoch, DecodeError> {
     Ok(Epoch(i64::from(payload(packet).int("current epoch")?)))
 }
 
@@ -349,7 +344,7 @@ pub fn read_request(packet: &QuorumPacket) -> Result<ForwardedRequest, DecodeErr
 /// Builds a learner's PING reply, with the active sessions and their timeouts in ms. The payload is
 /// never null, because an Apache leader fails on that.
 #[must_use]
-pub fn ping_reply(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
+pub(crate) fn ping_reply(zxid: Zxid, touched: &[(SessionId, i32)]) -> QuorumPacket {
     build_packet(packet::PING, zxid, |out| {
         for (session, timeout_ms) in touched {
             out.long(session.0);
@@ -371,7 +366,7 @@ pub(crate) fn lease(entries: &[(SessionId, i32)]) -> QuorumPacket {
 ///
 /// # Errors
 /// Fails if the payload ends within an entry.
-pub fn read_ping_reply(packet: &QuorumPacket) -> Result<Vec<(SessionId, i32)>, DecodeError> {
+pub(crate) fn read_ping_reply(packet: &QuorumPacket) -> Result<Vec<(SessionId, i32)>, DecodeError> {
     let mut reader = payload(packet);
     let mut touched = Vec::with_capacity(reader.rest().len() / 12);
     while !reader.is_empty() {
@@ -394,7 +389,7 @@ pub fn revalidate(session: SessionId, timeout_ms: i32) -> QuorumPacket {
 ///
 /// # Errors
 /// Fails if the payload is too short.
-pub fn read_revalidate(packet: &QuorumPacket) -> Result<(SessionId, i32), DecodeError> {
+pub(crate) fn read_revalidate(packet: &QuorumPacket) -> Result<(SessionId, i32), DecodeError> {
     let mut reader = payload(packet);
     let session = SessionId(reader.long("revalidated session")?);
     Ok((session, reader.int("revalidated timeout")?))
@@ -413,7 +408,7 @@ pub fn revalidated(session: SessionId, valid: bool) -> QuorumPacket {
 ///
 /// # Errors
 /// Fails if the payload is too short.
-pub fn read_revalidated(packet: &QuorumPacket) -> Result<(SessionId, bool), DecodeError> {
+pub(crate) fn read_revalidated(packet: &QuorumPacket) -> Result<(SessionId, bool), DecodeError> {
     let mut reader = payload(packet);
     let session = SessionId(reader.long("revalidated session")?);
     Ok((session, reader.bool("session validity")?))
@@ -465,7 +460,12 @@ pub(super) fn read_readable(packet: &QuorumPacket) -> Result<(SessionId, Zxid), 
 /// Builds a COMMITANDACTIVATE or INFORMANDACTIVATE packet, according to `kind`. `txn` is empty for
 /// the former.
 #[must_use]
-pub fn activate_packet(kind: i32, zxid: Zxid, designated: ServerId, txn: &[u8]) -> QuorumPacket {
+pub(crate) fn activate_packet(
+    kind: i32,
+    zxid: Zxid,
+    designated: ServerId,
+    txn: &[u8],
+) -> QuorumPacket {
     build_packet(kind, zxid, |out| {
         out.long(designated.0);
         out.raw(txn);
@@ -474,7 +474,7 @@ pub fn activate_packet(kind: i32, zxid: Zxid, designated: ServerId, txn: &[u8]) 
 
 /// Returns the designated leader if `packet` is a valid COMMITANDACTIVATE or INFORMANDACTIVATE.
 #[must_use]
-pub fn read_designated(packet: &QuorumPacket) -> Option<ServerId> {
+pub(crate) fn read_designated(packet: &QuorumPacket) -> Option<ServerId> {
     let activates = [packet::COMMITANDACTIVATE, packet::INFORMANDACTIVATE];
     let mut reader = activates.contains(&packet.kind).then(|| payload(packet))?;
     reader.long("designated leader").ok().map(ServerId)
@@ -485,7 +485,7 @@ pub fn read_designated(packet: &QuorumPacket) -> Option<ServerId> {
 ///
 /// # Errors
 /// Fails if the payload is too short.
-pub fn read_inform_and_activate(packet: &QuorumPacket) -> Result<Bytes, DecodeError> {
+pub(crate) fn read_inform_and_activate(packet: &QuorumPacket) -> Result<Bytes, DecodeError> {
     let mut reader = payload(packet);
     reader.long("designated leader")?;
     Ok(reader.rest_bytes())
@@ -535,7 +535,10 @@ mod tests {
             ),
         ] {
             assert_eq!(packet.to_vec(), hex(want), "{packet:?}");
-            assert_eq!(packet_len(&hex(want)), Ok(Some(hex(want).len())));
+            assert_eq!(
+                packet_len_within(&hex(want), DEFAULT_PAYLOAD_MAX),
+                Ok(Some(hex(want).len()))
+            );
         }
     }
 
@@ -622,11 +625,18 @@ mod tests {
         );
         let mut bytes = packet.to_vec();
         for cut in 0..bytes.len() {
-            assert_eq!(packet_len(&bytes[..cut]), Ok(None), "cut at {cut}");
+            assert_eq!(
+                packet_len_within(&bytes[..cut], DEFAULT_PAYLOAD_MAX),
+                Ok(None),
+                "cut at {cut}"
+            );
         }
         let length = bytes.len();
         bytes.extend_from_slice(b"the next packet");
-        assert_eq!(packet_len(&bytes), Ok(Some(length)));
+        assert_eq!(
+            packet_len_within(&bytes, DEFAULT_PAYLOAD_MAX),
+            Ok(Some(length))
+        );
     }
 
     #[test]
@@ -635,7 +645,10 @@ mod tests {
         for length in ["7fffffff", "fffffffe", "00200000"] {
             let mut bytes = head.clone();
             bytes.extend(hex(length));
-            assert!(packet_len(&bytes).is_err(), "data length {length}");
+            assert!(
+                packet_len_within(&bytes, DEFAULT_PAYLOAD_MAX).is_err(),
+                "data length {length}"
+            );
         }
         for (count, fits) in [("00000002", true), ("00000003", false), ("7fffffff", false)] {
             let bytes = [head.clone(), hex("ffffffff"), hex(count)].concat();
@@ -659,7 +672,7 @@ mod tests {
                     0
                 };
             }
-            if let Ok(Some(length)) = packet_len(&bytes) {
+            if let Ok(Some(length)) = packet_len_within(&bytes, DEFAULT_PAYLOAD_MAX) {
                 let packet = QuorumPacket::from_slice(&bytes[..length]).unwrap();
                 let _ = (
                     read_learner_info(&packet),

@@ -157,16 +157,6 @@ pub fn load_client_jaas(
     Jaas::parse_expanded(&read(file)?, &name, &properties, &[section])
 }
 
-/// Returns the values that the operator's scripts in `ZOOCFGDIR` give the variables `names`, as
-/// assignments for a shell.
-///
-/// # Errors
-/// If a name is invalid or a script cannot be evaluated.
-pub fn script_assignments(names: &[&str], variables: EnvLookup<'_>) -> Result<String, ConfigError> {
-    let arguments = scripts::START.map(String::from);
-    evaluate_scripts(names, Path::new(""), &arguments, variables)
-}
-
 /// Loads `file`, or else the configuration of this container's server. The path of the image's
 /// `zoo.cfg` also stands for the latter if that file is missing, because the image writes none.
 fn load_for_tool(

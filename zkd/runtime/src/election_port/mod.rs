@@ -323,7 +323,7 @@ impl ElectionPort {
 
     /// Stops redialing peers for the last election, because this server now serves. A server that
     /// later gets the address of a dead peer would otherwise receive an old vote and member list.
-    pub fn stop_redialing(&self) {
+    pub(crate) fn stop_redialing(&self) {
         for peer in self.shared.peers.lock().by_id.values_mut() {
             peer.newest_frame_is_looking = false;
         }
@@ -331,13 +331,13 @@ impl ElectionPort {
 
     /// Returns the addresses to which the port was initially bound.
     #[must_use]
-    pub fn local_addresses(&self) -> &[SocketAddr] {
+    pub(crate) fn local_addresses(&self) -> &[SocketAddr] {
         &self.local_addresses
     }
 
     /// Rebinds the listener to `listen` and advertises `advertised` for dial-backs. Existing
     /// connections stay open.
-    pub fn rebind_and_advertise(&mut self, listen: Vec<HostPort>, advertised: &[HostPort]) {
+    pub(crate) fn rebind_and_advertise(&mut self, listen: Vec<HostPort>, advertised: &[HostPort]) {
         *self.shared.initial_message.lock() = InitialMessage::encode(self.shared.my_id, advertised);
         self.accept_task.abort();
         let shared = Arc::clone(&self.shared);
@@ -349,7 +349,7 @@ impl ElectionPort {
     }
 
     /// Sets the election addresses of a peer.
-    pub fn set_addresses(&self, sid: ServerId, addresses: Vec<HostPort>) {
+    pub(crate) fn set_addresses(&self, sid: ServerId, addresses: Vec<HostPort>) {
         if sid == self.shared.my_id {
             return;
         }

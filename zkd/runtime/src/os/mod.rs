@@ -1,6 +1,5 @@
 //! Clocks, memory, file descriptors and other resources of the operating system.
 
-pub(crate) mod allocator;
 pub(crate) mod clock;
 pub(crate) mod compactor;
 pub(crate) mod fd_budget;

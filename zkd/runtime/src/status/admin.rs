@@ -118,13 +118,13 @@ impl Command {
 
     /// Returns true if the command uses POST. All others use GET.
     #[must_use]
-    pub fn is_post(self) -> bool {
+    pub(crate) fn is_post(self) -> bool {
         matches!(self, Self::Restore | Self::ShedConnections)
     }
 
     /// Returns true if the command works only while the server is serving clients.
     #[must_use]
-    pub fn requires_serving(self) -> bool {
+    pub(crate) fn requires_serving(self) -> bool {
         !matches!(
             self,
             Self::Environment | Self::GetTraceMask | Self::SetTraceMask | Self::SystemProperties
@@ -133,7 +133,7 @@ impl Command {
 
     /// Returns the parts of the status that the command requires.
     #[must_use]
-    pub fn status_query(self) -> StatusQuery {
+    pub(crate) fn status_query(self) -> StatusQuery {
         StatusQuery {
             connections: matches!(self, Self::Connections | Self::Stats),
             sessions: self == Self::Dump,
@@ -159,7 +159,7 @@ impl Command {
 
 /// Returns a response that has only the fields `command` and `error`.
 #[must_use]
-pub fn bare_response(command: &str, error: Option<&str>) -> Value {
+pub(crate) fn bare_response(command: &str, error: Option<&str>) -> Value {
     json!({"command": command, "error": error})
 }
 

@@ -24,7 +24,7 @@ pub struct TlsReport {
 ///
 /// # Errors
 /// The message with which that server would refuse to start.
-pub fn check_tls(config: &Config) -> Result<TlsReport, String> {
+pub(crate) fn check_tls(config: &Config) -> Result<TlsReport, String> {
     let tls = &config.tls;
     let for_clients = tls.client_port.is_some() || tls.client_port_unification;
     let for_servers = tls.quorum || tls.port_unification;

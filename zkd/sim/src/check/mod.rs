@@ -341,7 +341,7 @@ impl CheckerState {
     }
 
     /// Records a violation that a client detected.
-    pub fn on_client_violation(&mut self, violation: Violation) {
+    pub(crate) fn on_client_violation(&mut self, violation: Violation) {
         // A slow recovery lasts for many checks.
         if !violation.is_slow_recovery() || !self.has_violated(violation.rule) {
             self.violations.push(violation);

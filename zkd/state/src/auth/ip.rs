@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv6Addr};
 /// Formats an address like Java's `getHostAddress` (IPv6 without `::`). An IPv4 peer on a
 /// dual-stack socket is formatted as IPv4.
 #[must_use]
-pub fn canonical_address(address: IpAddr) -> String {
+pub(crate) fn canonical_address(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(v4) => v4.to_string(),
         IpAddr::V6(v6) => {

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 pub use digest::digest_id;
 use hashbrown::HashSet;
-pub use ip::canonical_address;
+pub(crate) use ip::canonical_address;
 pub use parsed_acl::ParsedAcl;
 pub use x509::certificate_ids;
 pub(crate) use x509::is_proven_by_certificate;
@@ -117,7 +117,7 @@ impl AuthConfig {
     /// Returns true if `scheme` is one of the enforced schemes, of which a client needs at least
     /// one.
     #[must_use]
-    pub fn is_enforced_scheme(&self, scheme: Scheme) -> bool {
+    pub(crate) fn is_enforced_scheme(&self, scheme: Scheme) -> bool {
         self.enforced_schemes
             .iter()
             .any(|name| name == scheme.name())
@@ -249,7 +249,7 @@ impl AuthConfig {
     /// Returns true if `ids` satisfy `enforce.auth.schemes`, so that the connection may send
     /// requests other than authentication.
     #[must_use]
-    pub fn meets_enforced_schemes(&self, ids: &[Id]) -> bool {
+    pub(crate) fn meets_enforced_schemes(&self, ids: &[Id]) -> bool {
         self.enforced_schemes.is_empty()
             || ids.iter().any(|id| {
                 id.scheme
@@ -345,7 +345,7 @@ pub fn authenticate(
 ///
 /// # Errors
 /// Fails if the total would exceed [`IDENTITIES_MAX`] or [`IDENTITY_BYTES_MAX`].
-pub fn merge_ids_within_limit(ids: &Ids, more: Vec<Id>) -> Result<Ids, TooManyIdentities> {
+pub(crate) fn merge_ids_within_limit(ids: &Ids, more: Vec<Id>) -> Result<Ids, TooManyIdentities> {
     if more.iter().all(|id| ids.contains(id)) {
         return Ok(Arc::clone(ids));
     }
@@ -376,12 +376,6 @@ pub fn merge_ids(ids: &Ids, more: Vec<Id>) -> Ids {
         }
     }
     all.into()
-}
-
-/// Returns true if `acl` grants any bit of `perm` to one of `ids` under the default configuration.
-#[must_use]
-pub fn check_acl(acl: &[Acl], perm: i32, ids: &[Id]) -> bool {
-    AuthConfig::default().permits_or_skips_acl(&ParsedAcl::new(acl), perm, ids)
 }
 
 /// Calls [`AuthConfig::fixup_acl`] with the default configuration.
@@ -458,6 +452,11 @@ pub fn user_name(id: &Id) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns true if `acl` grants any bit of `perm` to one of `ids` under the default configuration.
+    fn check_acl(acl: &[Acl], perm: i32, ids: &[Id]) -> bool {
+        AuthConfig::default().permits_or_skips_acl(&ParsedAcl::new(acl), perm, ids)
+    }
 
     fn acl(perms: i32, scheme: &str, id: &str) -> Acl {
         Acl {

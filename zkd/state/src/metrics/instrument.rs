@@ -136,7 +136,7 @@ impl Summary {
     }
 
     /// Records the same sample `count` times.
-    pub fn record_repeated(&self, value: u64, count: u64) {
+    pub(crate) fn record_repeated(&self, value: u64, count: u64) {
         if count == 0 {
             return;
         }
@@ -338,7 +338,7 @@ impl Histogram {
 
     /// Returns the percentiles in milliseconds.
     #[must_use]
-    pub fn percentiles_ms(&self) -> Percentiles {
+    pub(crate) fn percentiles_ms(&self) -> Percentiles {
         let distribution = self.distribution();
         let at = |per_mille| distribution.quantile(per_mille) / US_PER_MS;
         Percentiles {

@@ -93,7 +93,7 @@ pub const PROMETHEUS_STUB_SUMMARIES: [&str; 16] = [
 
 /// Pairs of a metric and an Apache metric that zkd reports with the same value. The work that
 /// follows the wait in Apache's commit processor takes only microseconds in zkd.
-pub const METRIC_ALIASES: [(&str, &str); 3] = [
+pub(crate) const METRIC_ALIASES: [(&str, &str); 3] = [
     ("readlatency", "read_commitproc_time_ms"),
     ("updatelatency", "write_commitproc_time_ms"),
     (
@@ -177,7 +177,7 @@ impl Metrics {
     }
 
     /// Records that a watch event of `kind` was sent to `watchers` connections.
-    pub fn record_watch_event(&self, kind: EventKind, watchers: usize) {
+    pub(crate) fn record_watch_event(&self, kind: EventKind, watchers: usize) {
         let summary = match kind {
             EventKind::Created => &self.node_created_watch_count,
             EventKind::Deleted => &self.node_deleted_watch_count,

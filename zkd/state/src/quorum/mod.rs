@@ -147,7 +147,7 @@ impl QuorumVerifier {
     ///
     /// # Errors
     /// See [`Self::hierarchical`]. A list without groups never fails.
-    pub fn from_membership(members: &Membership) -> Result<Self, QuorumError> {
+    pub(crate) fn from_membership(members: &Membership) -> Result<Self, QuorumError> {
         if members.is_hierarchical() {
             Self::hierarchical(
                 members.voters(),

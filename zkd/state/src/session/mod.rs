@@ -24,7 +24,7 @@ use zkd_proto::time::Instant;
 /// The id consists of 8 bits of server id, 40 bits of the clock and a 16-bit counter, so ids differ
 /// across restarts. `i64::MIN` is skipped because it marks container znodes.
 #[must_use]
-pub fn session_id_start(server: ServerId, start: Instant) -> SessionId {
+pub(crate) fn session_id_start(server: ServerId, start: Instant) -> SessionId {
     let clock = ((start.0 << 24) >> 8).cast_signed();
     let id = (server.0 << 56) | clock;
     SessionId(if id == i64::MIN { id + 1 } else { id })

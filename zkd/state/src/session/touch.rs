@@ -36,7 +36,7 @@ impl TouchCell {
 
     /// Returns true if the session has been silent for longer than its timeout.
     #[must_use]
-    pub fn is_silent_past_timeout(&self, now: Instant) -> bool {
+    pub(crate) fn is_silent_past_timeout(&self, now: Instant) -> bool {
         now.ms_since(self.last())
             > self
                 .timeout_ms

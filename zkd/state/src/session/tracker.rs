@@ -92,20 +92,6 @@ impl SessionTracker {
         }
     }
 
-    /// Creates the tracker of a new leader. Every session gets its full timeout from `now`.
-    #[must_use]
-    pub fn with_sessions(
-        tick_ms: u64,
-        sessions: impl IntoIterator<Item = (SessionId, i32)>,
-        now: Instant,
-    ) -> Self {
-        let mut tracker = Self::new(tick_ms);
-        for (session, timeout_ms) in sessions {
-            tracker.track(session, timeout_ms, now);
-        }
-        tracker
-    }
-
     /// Starts tracking a session, or grants a known one `timeout_ms` from `now`. Returns true if
     /// the session is new.
     pub fn track(&mut self, session: SessionId, timeout_ms: i32, now: Instant) -> bool {
@@ -252,7 +238,7 @@ impl SessionTracker {
     /// # Errors
     /// [`ErrorCode::SessionExpired`] if the session is unknown or closing, and
     /// [`ErrorCode::SessionMoved`] if another server owns it.
-    pub fn check_and_claim_owner(
+    pub(crate) fn check_and_claim_owner(
         &mut self,
         session: SessionId,
         owner: Owner,
@@ -272,7 +258,7 @@ impl SessionTracker {
 
     /// Marks the session as closing while its closeSession transaction is in flight. Its further
     /// requests are rejected.
-    pub fn set_closing(&mut self, session: SessionId) {
+    pub(crate) fn set_closing(&mut self, session: SessionId) {
         if let Some(tracked) = self.sessions.get_mut(&session) {
             tracked.closing = true;
             tracked.is_ended = false;
@@ -417,6 +403,19 @@ mod tests {
 
     const SESSION: SessionId = SessionId(7);
 
+    /// Creates the tracker of a new leader. Every session gets its full timeout from `now`.
+    fn with_sessions(
+        tick_ms: u64,
+        sessions: impl IntoIterator<Item = (SessionId, i32)>,
+        now: Instant,
+    ) -> SessionTracker {
+        let mut tracker = SessionTracker::new(tick_ms);
+        for (session, timeout_ms) in sessions {
+            tracker.track(session, timeout_ms, now);
+        }
+        tracker
+    }
+
     #[test]
     fn expires_between_timeout_and_a_tick_later() {
         let mut tracker = SessionTracker::new(500);
@@ -482,7 +481,7 @@ mod tests {
     #[test]
     fn a_touch_of_an_older_connection_does_not_change_the_timeout() {
         for (old_ms, granted_ms) in [(200, 1000), (5000, 1000)] {
-            let mut tracker = SessionTracker::with_sessions(100, [(SESSION, old_ms)], Instant(0));
+            let mut tracker = with_sessions(100, [(SESSION, old_ms)], Instant(0));
             assert!(tracker.reattach(SESSION, granted_ms, Owner::Local, Instant(0)));
             assert!(tracker.touch(SESSION, old_ms, Instant(0)));
             assert_eq!(
@@ -496,7 +495,7 @@ mod tests {
 
     #[test]
     fn a_longer_timeout_that_an_earlier_leader_did_not_store_applies() {
-        let mut tracker = SessionTracker::with_sessions(100, [(SESSION, 200)], Instant(0));
+        let mut tracker = with_sessions(100, [(SESSION, 200)], Instant(0));
         assert!(tracker.touch(SESSION, 1000, Instant(0)));
         assert_eq!(tracker.mark_expired_as_closing(Instant(1099)), []);
         assert_eq!(tracker.mark_expired_as_closing(Instant(1100)), [SESSION]);
@@ -504,7 +503,7 @@ mod tests {
 
     #[test]
     fn first_writer_becomes_owner_and_others_get_session_moved() {
-        let mut tracker = SessionTracker::with_sessions(100, [(SESSION, 1000)], Instant(0));
+        let mut tracker = with_sessions(100, [(SESSION, 1000)], Instant(0));
         let link = Owner::Learner(ServerId(3));
         assert_eq!(tracker.check_and_claim_owner(SESSION, link), Ok(()));
         assert_eq!(
@@ -607,8 +606,7 @@ mod tests {
 
     #[test]
     fn a_session_that_is_closing_neither_moves_nor_expires() {
-        let mut tracker =
-            SessionTracker::with_sessions(500, [(SESSION, 1000), (SessionId(8), 9000)], Instant(0));
+        let mut tracker = with_sessions(500, [(SESSION, 1000), (SessionId(8), 9000)], Instant(0));
         assert!(tracker.reattach(SESSION, 1000, Owner::Local, Instant(0)));
         tracker.set_closing(SESSION);
         assert!(!tracker.reattach(SESSION, 1000, Owner::Learner(ServerId(2)), Instant(0)));

@@ -13,13 +13,13 @@ pub const VERSION: i32 = 2;
 /// (configuration, quota statistics) differ between servers and are excluded; `/zookeeper` itself
 /// is included.
 #[must_use]
-pub fn is_included_in_digest(path: &str) -> bool {
+pub(crate) fn is_included_in_digest(path: &str) -> bool {
     !path.starts_with("/zookeeper/")
 }
 
 /// Returns the CRC of a znode's path and data. The root is hashed with the empty path.
 #[must_use]
-pub fn path_data_crc(path: &str, data: Option<&[u8]>) -> u32 {
+pub(crate) fn path_data_crc(path: &str, data: Option<&[u8]>) -> u32 {
     let mut crc = crc32fast::Hasher::new();
     if path != "/" {
         crc.update(path.as_bytes());
@@ -30,7 +30,7 @@ pub fn path_data_crc(path: &str, data: Option<&[u8]>) -> u32 {
 
 /// Returns the digest of an included znode, from the CRC of its path and data and its stored Stat.
 #[must_use]
-pub fn stat_digest(path_data_crc: u32, stat: &StatPersisted) -> i64 {
+pub(crate) fn stat_digest(path_data_crc: u32, stat: &StatPersisted) -> i64 {
     let mut bytes = [0; 60];
     for (at, long) in [
         stat.czxid.0,

@@ -74,7 +74,7 @@ impl EphemeralKind {
 
     /// Returns the `ephemeralOwner` that clients see: the session of an ephemeral, and 0 otherwise.
     #[must_use]
-    pub fn visible_owner(self) -> SessionId {
+    pub(crate) fn visible_owner(self) -> SessionId {
         match self {
             Self::Ephemeral(session) => session,
             _ => SessionId::NONE,

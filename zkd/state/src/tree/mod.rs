@@ -337,11 +337,6 @@ impl DataTree {
         distinct.map(|slot| &**self.acls.get(slot))
     }
 
-    /// Returns the sessions that own ephemerals.
-    pub fn ephemeral_owners(&self) -> impl Iterator<Item = SessionId> {
-        self.ephemerals.keys().copied()
-    }
-
     /// Returns the znode at `path`. The empty path means the root, and an invalid path matches
     /// nothing.
     #[must_use]
@@ -474,7 +469,7 @@ impl<'a> NodeRef<'a> {
     /// Returns the id of the znode's ACL. Within one tree, equal ids mean equal ACLs; 0 is the open
     /// ACL.
     #[must_use]
-    pub fn acl_id(self) -> AclId {
+    pub(crate) fn acl_id(self) -> AclId {
         self.tree.arena.get(self.id).acl
     }
 
@@ -538,7 +533,7 @@ impl<'a> NodeRef<'a> {
     /// Returns the cached CRC of the path and data, for [`digest::stat_digest`]. It is valid only
     /// for znodes that are included in the digest.
     #[must_use]
-    pub fn path_data_crc(self) -> u32 {
+    pub(crate) fn path_data_crc(self) -> u32 {
         self.tree.arena.get(self.id).crc
     }
 }

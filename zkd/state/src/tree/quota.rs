@@ -67,7 +67,7 @@ impl QuotaValues {
     /// Formats the values as Apache ZooKeeper does. The `=` before the hard limits makes older
     /// parsers stop there.
     #[must_use]
-    pub fn to_text(&self) -> String {
+    pub(crate) fn to_text(self) -> String {
         let mut text = format!("count={},bytes={}", self.count, self.bytes);
         if self.bytes_hard != -1 || self.count_hard != -1 {
             text.push('=');

@@ -3,6 +3,7 @@
 //! Invariant: a fact that the lab has not observed is `None`, and is described as unknown.
 
 use serde::{Deserialize, Serialize};
+use crate::time_text::{format_duration};
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 
@@ -358,7 +359,7 @@ impl ElectionRecord {
     pub fn describe_start(&self) -> String {
         let start = match (self.started_by, self.fault_us, self.started_us) {
             (Some(node), Some(hit), Some(started)) => {
-                format!("{node} entered LOOKING {} later", format_span(hit, started))
+                format!("{node} entered LOOKING {} later", format_duration(started.saturating_sub(hit)))
             }
             (Some(node), None, _) => {
                 let reason = self.reason.as_deref().unwrap_or("reason unknown");
@@ -409,6 +410,3 @@ impl ElectionRecord {
     }
 }
 
-fn format_span(from_us: u64, to_us: u64) -> String {
-    format!("{:.1} ms", to_us.saturating_sub(from_us) as f64 / 1e3)
-}

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use zklab_base::time_text::{format_duration};
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::fault_kind::FaultGroup;
 use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
@@ -17,7 +18,7 @@ use super::elections::{ElectionFacts, is_transfer};
 use super::joins::JoinTracker;
 use super::state::{EnsembleState, parse_link};
 use super::steps::StepList;
-use super::{Account, Election, Outage, QuotedWarning, are_simultaneous, format_span, length_us};
+use super::{Account, Election, Outage, QuotedWarning, are_simultaneous, length_us};
 use crate::node::process::ExitReason;
 
 const UNRECORDED_LINKS_NOTE: &str =
@@ -427,7 +428,7 @@ impl AccountBuilder {
     fn on_app_exit(&mut self, t_us: u64, app: &str, how: ExitReason) {
         let mut what = format!("application {app} exited ({how})");
         if let Some(fault) = self.last_fault_step.map(|step| &self.list.steps[step]) {
-            let delay = format_span(t_us.saturating_sub(fault.at_us));
+            let delay = format_duration(t_us.saturating_sub(fault.at_us));
             what += &format!(", {delay} after {}", fault.what);
         }
 

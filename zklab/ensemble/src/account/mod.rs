@@ -42,7 +42,7 @@ pub use self::builder::AccountBuilder;
 pub use self::joins::{JoinAttempt, JoinOutcome};
 pub use self::state::server_links;
 pub use self::text::{
-    Finding, describe_catch_ups, format_ms, format_size, format_span, format_time, join_names,
+    Finding, describe_catch_ups, format_size, join_names,
 };
 
 /// What happened in a lab during some period.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use zklab_base::time_text::{format_duration, format_offset};
 use zkd_proto::event::SyncMode;
 use zklab_base::clock::ms;
 use zklab_base::event::election::Criterion;
@@ -28,23 +29,7 @@ pub struct Finding {
     pub text: String,
 }
 
-/// Formats milliseconds as `2.1 ms`, `61 ms` or `12.0 s`.
-#[must_use]
-pub fn format_ms(ms: f64) -> String {
-    if ms < 10.0 {
-        format!("{ms:.1} ms")
-    } else if ms < 10_000.0 {
-        format!("{ms:.0} ms")
-    } else {
-        format!("{:.1} s", ms / 1000.0)
-    }
-}
 
-/// Formats a duration in microseconds like [`format_ms`].
-#[must_use]
-pub fn format_span(us: u64) -> String {
-    format_ms(ms(us))
-}
 
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
@@ -58,11 +43,6 @@ pub fn format_size(count: u64) -> String {
     format!("{:.1} {name}", count as f64 / unit)
 }
 
-/// Formats a time since the start of the lab, such as `4.4 s`.
-#[must_use]
-pub fn format_time(us: u64) -> String {
-    format!("{:.1} s", us as f64 / 1e6)
-}
 
 /// Joins up to 7 names with spaces and counts the rest. An empty list yields "itself", for a leader
 /// that is its own quorum.
@@ -127,7 +107,7 @@ impl Account {
 
         let outages = self.outages().map(|outage| outage.during(self.end_us));
         let lengths_us = Vec::from_iter(outages.map(|outage| length_us(&outage)));
-        let total = format_span(lengths_us.iter().sum());
+        let total = format_duration(lengths_us.iter().sum());
         text += &match lengths_us.len() {
             0 => "; no loss of the quorum was seen".to_owned(),
             1 => format!("; no quorum once, for {total}"),
@@ -136,7 +116,7 @@ impl Account {
         text += so_far(self.outages().any(|outage| outage.to_us.is_none()));
 
         if let Some(pause) = &self.longest_write_pause_us {
-            let length = format_span(length_us(pause));
+            let length = format_duration(length_us(pause));
             text += &format!(
                 "; longest write pause {length}{}",
                 so_far(self.is_write_pending)
@@ -169,7 +149,7 @@ impl Account {
 }
 
 fn describe_unexplained_pause(pause: &Range<u64>) -> String {
-    let length = format_span(length_us(pause));
+    let length = format_duration(length_us(pause));
     format!("no write for {length} while a majority was connected")
 }
 
@@ -204,16 +184,16 @@ impl Outage {
     /// Describes the outage until `end_us`, such as `no quorum for 116 ms`.
     fn describe(&self, end_us: u64) -> String {
         let total_us = length_us(&self.during(end_us));
-        let mut text = format!("no quorum for {}", format_span(total_us));
+        let mut text = format!("no quorum for {}", format_duration(total_us));
         text += so_far(self.to_us.is_none());
 
         // The detection is worth a remark if it takes most of the time.
         let detection_us = self.noticed_us.map(|us| us.saturating_sub(self.from_us));
         if let Some(us) = detection_us.filter(|us| us * 2 > total_us) {
-            text += &format!(", of which {} until the servers noticed", format_span(us));
+            text += &format!(", of which {} until the servers noticed", format_duration(us));
         }
         if self.healed_us.is_some() && self.healed_us < self.to_us {
-            let regain = format_span(self.regain_us(end_us));
+            let regain = format_duration(self.regain_us(end_us));
             text += &format!(", regained {regain} after the last start or heal");
         }
         text
@@ -229,10 +209,10 @@ impl JoinAttempt {
         let is_notable = is_long || self.mode == Some(SyncMode::Snap);
 
         let node = self.node;
-        let length = format_span(length_us);
+        let length = format_duration(length_us);
         let mode = (self.mode).map(|mode| format!(" ({})", format_mode(mode)));
         let mode = mode.unwrap_or_default();
-        let limit = (self.init_limit_us).map(|us| format!("; initLimit is {}", format_span(us)));
+        let limit = (self.init_limit_us).map(|us| format!("; initLimit is {}", format_duration(us)));
         let limit = limit.unwrap_or_default();
 
         match &self.outcome {
@@ -261,7 +241,7 @@ impl OwnerGap {
     /// Describes the gap, such as `/lock: b took over from a after 4.1 s; no owner for 4.0 s`.
     fn describe(&self) -> String {
         let Self { path, previous, .. } = self;
-        let length = format_span(length_us(&self.during_us));
+        let length = format_duration(length_us(&self.during_us));
         let text = match &self.successor {
             None => format!("{path}: no successor of {previous} for {length} so far"),
             Some(next) if next == previous => {
@@ -273,20 +253,20 @@ impl OwnerGap {
         if self.vacant_us == 0 {
             return text;
         }
-        format!("{text}; no owner for {}", format_span(self.vacant_us))
+        format!("{text}; no owner for {}", format_duration(self.vacant_us))
     }
 }
 
 impl IncidentStep {
     /// Describes the step itself, such as `isolate leader (n5), healed at 26.3 s`.
     pub fn heading(&self) -> String {
-        self.heading_with(format_time)
+        self.heading_with(format_offset)
     }
 
     /// Like [`Self::heading`], with another format of times.
-    pub fn heading_with(&self, format_time: impl Fn(u64) -> String) -> String {
+    pub fn heading_with(&self, format_offset: impl Fn(u64) -> String) -> String {
         match self.healed_us {
-            Some(us) => format!("{}, healed at {}", self.what, format_time(us)),
+            Some(us) => format!("{}, healed at {}", self.what, format_offset(us)),
             None if self.is_active => format!("{}, not healed", self.what),
             None => self.what.clone(),
         }
@@ -365,7 +345,7 @@ impl IncidentStep {
     /// Appends the write pause to the line of its outage, or else returns a line for it.
     fn describe_pause(&self, outages: &mut [Weighted], end_us: u64) -> Option<Finding> {
         let pause = self.write_pause_us.as_ref()?;
-        let length = format_span(length_us(pause)) + so_far(self.is_write_pending);
+        let length = format_duration(length_us(pause)) + so_far(self.is_write_pending);
 
         let overlapping = self.outages.iter().position(|outage| {
             outage.from_us < pause.end && pause.start < outage.during(end_us).end
@@ -467,7 +447,7 @@ fn describe_group(group: &[&NodeCatchUp], end_us: u64) -> String {
     let nodes = BTreeSet::from_iter(group.iter().map(|catch_up| catch_up.node));
     let names = join_names(&Vec::from_iter(nodes.iter().copied()));
     let lengths_us = group.iter().map(|catch_up| catch_up.length_us(end_us));
-    let longest = format_span(lengths_us.max().unwrap_or(0));
+    let longest = format_duration(lengths_us.max().unwrap_or(0));
 
     let origin = match first.after {
         CatchUpCause::Quorum => "the quorum's return",

@@ -3,6 +3,7 @@
 //! Every amount is an integer: durations in microseconds, probabilities in parts per million.
 //! Random choices are therefore identical on every host, and can be saved without loss.
 
+use zklab_base::time_text::{format_time_value};
 use zkd_proto::prng::Prng;
 use zklab_base::clock;
 
@@ -47,9 +48,7 @@ impl Unit {
     pub fn render(self, amount: u64) -> String {
         match self {
             Self::Count => amount.to_string(),
-            Self::Time if amount.is_multiple_of(1_000_000) => format!("{}s", amount / 1_000_000),
-            Self::Time if amount.is_multiple_of(1_000) => format!("{}ms", amount / 1_000),
-            Self::Time => format!("{amount}us"),
+            Self::Time => format_time_value(amount),
             Self::Chance => {
                 let (whole, rest) = (amount / 10_000, amount % 10_000);
                 let digits = format!("{whole}.{rest:04}");

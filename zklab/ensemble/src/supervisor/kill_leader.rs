@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
+use zklab_base::time_text::{format_time_of_day};
 use zkd_proto::ids::Zxid;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
@@ -517,18 +518,7 @@ async fn heal_kill_and_await_serving(
 /// Formats a past time on the system clock as the UTC time of day, such as `12:00:04.118`, for
 /// comparison with other logs.
 pub(super) fn format_utc_time_of_day(at_us: u64) -> String {
-    let since = std::time::SystemTime::now()
-        .duration_since(std::time::UNIX_EPOCH)
-        .unwrap_or_default()
-        .saturating_sub(Duration::from_micros(now_us().saturating_sub(at_us)));
-    let seconds = since.as_secs() % 86_400;
-    format!(
-        "{:02}:{:02}:{:02}.{:03}",
-        seconds / 3600,
-        seconds / 60 % 60,
-        seconds % 60,
-        since.subsec_millis()
-    )
+    format_time_of_day(zklab_base::clock::to_unix_ms(at_us))
 }
 
 #[cfg(test)]

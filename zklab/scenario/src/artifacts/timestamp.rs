@@ -21,11 +21,6 @@ fn format_utc(seconds: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
-/// Converts a past time on the monotonic clock to milliseconds since the Unix epoch.
-pub fn to_unix_ms(at_us: u64) -> u64 {
-    let now_us = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64;
-    now_us.saturating_sub(zklab_base::clock::now_us().saturating_sub(at_us)) / 1000
-}
 
 #[cfg(test)]
 mod tests {

@@ -10,6 +10,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
+use zklab_base::time_text::{format_ms};
 use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::status::Status;
@@ -489,7 +490,7 @@ impl Executor {
             do_: step.text(),
             resolved: step.text(),
             ok: result.ok,
-            text: format!("{} after {:.0} ms", result.end, result.ms),
+            text: format!("{} after {}", result.end, format_ms(result.ms)),
         };
         self.records()
             .facts

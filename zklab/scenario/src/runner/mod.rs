@@ -244,7 +244,7 @@ fn run_within(
             record.lab_start_us = lab.start_us;
             record.server.clone_from(&lab.server);
             record.net = lab.net.to_string();
-            record.lab_start_unix_ms = timestamp::to_unix_ms(lab.start_us);
+            record.lab_start_unix_ms = zklab_base::clock::to_unix_ms(lab.start_us);
 
             let options = (&options.cloned().unwrap_or_default(), round);
             let host = || monitor.reading_since(interval);

@@ -2,6 +2,7 @@
 //!
 //! A runner that must decide whether to wait asks the same rules, with the facts so far.
 
+use zklab_base::time_text::{format_offset};
 use zklab_base::event::{LabEvent, LabEventKind};
 
 use super::allowance::limiting_setting;
@@ -9,7 +10,7 @@ use super::client_experience::{ClientExperience, FinalClientWait, Silence};
 use super::consistency::{SEE_LOGS, cut_short};
 use super::findings::{Checked, Judgment};
 use super::links::LinkDemand;
-use super::outages::{Outage, OutageRules, seconds};
+use super::outages::{Outage, OutageRules, };
 use super::sessions::{SessionLife, SessionModel, describe_client, first_missed_event};
 use super::{Findings, errors, missed, repairs};
 use crate::artifacts::evidence::RunEvidence;
@@ -174,7 +175,7 @@ fn check_writes(seen: &Observations<'_>) -> Checked<Judgment> {
         let reason = format!(
             "they {}, and the faults changed before the servers had run for their limit of {}",
             outage.description,
-            seconds(outage.limit_us)
+            format_offset(outage.limit_us)
         );
         return Err(Omission::required(reason, "wait longer between the steps"));
     }
@@ -233,7 +234,7 @@ fn find_unanswered(
 }
 
 fn describe_outage(outage: &Outage) -> ExpectationResult {
-    let limit = seconds(outage.limit_us);
+    let limit = format_offset(outage.limit_us);
     let wanted = format!("a response within the {limit} that the configuration allows");
     missed("writes", outage.description.clone(), wanted)
 }
@@ -243,7 +244,7 @@ fn describe_stuck_client(wait: &FinalClientWait) -> ExpectationResult {
         "stopped for client {}, which {} kept waiting for {} after the heal",
         wait.client,
         wait.node,
-        seconds(wait.during.end - wait.during.start)
+        format_offset(wait.during.end - wait.during.start)
     );
     missed(
         "writes",
@@ -367,7 +368,7 @@ fn check_interruptions(seen: &Observations<'_>) -> Checked<Judgment> {
         return Ok(Judgment::Held);
     };
     let count = interruptions.len();
-    let time = seconds(*at_us);
+    let time = format_offset(*at_us);
     let got = format!("{count} without a fault (first at {time}: {text})");
     let result = missed("interruptions", got, "none".to_owned());
     Ok(Judgment::Failed(result))

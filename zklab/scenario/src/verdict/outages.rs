@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use zklab_base::time_text::{format_offset};
 use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_ensemble::observe::stall::LostTime;
 use zklab_ensemble::observe::waterfall::join_names;
@@ -37,10 +38,6 @@ pub(super) struct Outage {
     pub(super) description: String,
 }
 
-/// Formats a time with one decimal, such as `2.5 s`.
-pub(super) fn seconds(us: u64) -> String {
-    format!("{:.1} s", us as f64 / 1e6)
-}
 
 fn overlap(a: &Range<u64>, b: &Range<u64>) -> Range<u64> {
     let start = a.start.max(b.start);
@@ -138,8 +135,8 @@ impl OutageRules {
                 is_truncated: during.end < silence.during.end,
                 description: format!(
                     "stopped for {who} for {} (from {}) although {} had no fault",
-                    seconds(waited_us),
-                    seconds(during.start),
+                    format_offset(waited_us),
+                    format_offset(during.start),
                     join_names(&health.healthy)
                 ),
                 during,
@@ -153,7 +150,7 @@ impl OutageRules {
         let periods = self.periods_in(&silence.during).iter();
         let open = periods.filter(|period| !period.health.must_serve);
         let mut lengths_us = open.map(|period| silence.waits.total_us(&period.during));
-        let length = seconds(lengths_us.find(|us| *us > self.allowed.outage_us)?);
+        let length = format_offset(lengths_us.find(|us| *us > self.allowed.outage_us)?);
         Some(format!(
             "they stopped for {length} under faults that can explain it"
         ))

@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
+use zklab_base::time_text::{format_offset};
 use zklab_base::event::{HexZxid, LabEvent};
 use zklab_base::id::NodeId;
 use zklab_ensemble::load::LeftoverEphemeral;
@@ -22,7 +23,7 @@ use super::allowance::session_config;
 use super::leadership::Leadership;
 use super::links::LinkDemand;
 use super::missed;
-use super::outages::{OutageRules, seconds};
+use super::outages::{OutageRules, };
 use crate::artifacts::facts::RunFacts;
 use crate::spec::expect::ExpectationResult;
 
@@ -204,7 +205,7 @@ impl<'a> SessionModel<'a> {
         };
         let got = format!(
             "{harm} at {}, only {} ms after the ensemble had heard from it",
-            seconds(ended_us),
+            format_offset(ended_us),
             ended_us.saturating_sub(heard_us) / 1000
         );
         let wanted = format!("none within its timeout of {} ms", record.granted_us / 1000);
@@ -217,9 +218,9 @@ impl<'a> SessionModel<'a> {
             let got = format!(
                 "released the lock {} at {}, but {} still listed it at {}, although it had caught up",
                 lock_path(life.record),
-                seconds(life.released_us?),
+                format_offset(life.released_us?),
                 describe_server(listing.node),
-                seconds(listing.answered_us)
+                format_offset(listing.answered_us)
             );
             let wanted = "a release on every server".to_owned();
             return Some(missed(EXPECTATION, got, wanted));
@@ -230,14 +231,14 @@ impl<'a> SessionModel<'a> {
             "had not deleted the ephemeral {} on {} at {}, so {} kept its lock after {} of silence",
             lock_path(life.record),
             describe_server(listing.node),
-            seconds(listing.sent_us),
+            format_offset(listing.sent_us),
             describe_client(life.record.role),
-            seconds(listing.sent_us - life.silent_us()?)
+            format_offset(listing.sent_us - life.silent_us()?)
         );
         let wanted = format!(
             "a release within the {} that a timeout of {} allows each leader",
-            seconds(self.release_limit_us(self.timeout_us(life.record))),
-            seconds(self.timeout_us(life.record))
+            format_offset(self.release_limit_us(self.timeout_us(life.record))),
+            format_offset(self.timeout_us(life.record))
         );
         Some(missed(EXPECTATION, got, wanted))
     }
@@ -261,12 +262,12 @@ impl<'a> SessionModel<'a> {
             return None;
         }
 
-        let length = seconds(silent.end - silent.start);
+        let length = format_offset(silent.end - silent.start);
         let got =
             format!("had not removed the ephemeral {path} {length} after its client had left");
         let wanted = format!(
             "a removal within {}",
-            seconds(self.release_limit_us(timeout_us))
+            format_offset(self.release_limit_us(timeout_us))
         );
         Some(missed(EXPECTATION, got, wanted))
     }
@@ -323,12 +324,12 @@ impl<'a> SessionModel<'a> {
         };
         let got = format!(
             "{end} at {}, but {} still answered {} as its owner {} later",
-            seconds(ended_us),
+            format_offset(ended_us),
             describe_server(late.node),
             describe_client(record.role),
-            seconds(late.sent_us - ended_us)
+            format_offset(late.sent_us - ended_us)
         );
-        let wanted = format!("a closed connection within {}", seconds(limit_us));
+        let wanted = format!("a closed connection within {}", format_offset(limit_us));
         Some(missed(EXPECTATION, got, wanted))
     }
 

@@ -1,11 +1,11 @@
 //! Finds the error with which a server exited by itself.
 
+use zklab_base::time_text::{format_exact_offset};
 use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_scenario::unexpected_exit;
 
 use super::protocol::Action;
 use super::{Evidence, Finding};
-use crate::analysis::time_text::format_time_since_start;
 
 /// Maximum number of characters quoted from an error.
 const ERROR_LENGTH_MAX: usize = 300;
@@ -76,7 +76,7 @@ fn last_exit(
     let rule = match last.map(|step| (step.at_us, &step.action)) {
         _ if has_started => ("exit", "exited"),
         Some((at_us, Action::LosesPower(what))) => {
-            let at = format_time_since_start(at_us);
+            let at = format_exact_offset(at_us);
             text += &format!(". This depends on the lab's model of a power cut (at {at}, {what})");
             ("no-start-after-power-cut", "failed to start")
         }

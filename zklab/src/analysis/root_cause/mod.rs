@@ -18,6 +18,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
+use zklab_base::time_text::{format_exact_offset, format_time_of_day};
 use zkd_proto::ids::{SessionId, Xid, Zxid};
 use zklab_base::event::{EventSource, HexZxid};
 use zklab_scenario::CheckResult;
@@ -33,7 +34,6 @@ use self::rules::ZabRule;
 pub(crate) use self::servers::WriteHistoryOnServer;
 use super::history_entry::{EntryKind, EntryOutcome, HistoryEntry};
 use super::rule_text;
-use super::time_text::format_time_since_start;
 use super::timeline::RunTimeline;
 use super::witness::WitnessEntry;
 
@@ -112,7 +112,7 @@ impl Finding {
 
     /// Names the server and the event.
     pub(crate) fn summary(&self) -> String {
-        let at = format_time_since_start(self.at_us);
+        let at = format_exact_offset(self.at_us);
         format!("{} {} ({at})", self.node, self.action)
     }
 
@@ -434,11 +434,9 @@ impl<'a> Evidence<'a> {
             .cloned()
             .unwrap_or_default();
         if run.lab_start_unix_ms > 0 {
-            let ms = (run.lab_start_unix_ms + finding.at_us / 1000) % 86_400_000;
-            let (hour, minute, second) =
-                (ms / 3_600_000, ms / 60_000 % 60, (ms % 60_000) as f64 / 1e3);
+            let time = format_time_of_day(run.lab_start_unix_ms + finding.at_us / 1000);
             finding.evidence += &format!(
-                ". See {}/log at {hour:02}:{minute:02}:{second:06.3} UTC",
+                ". See {}/log at {time} UTC",
                 finding.node
             );
         }

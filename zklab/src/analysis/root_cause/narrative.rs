@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::mem::discriminant;
 
+use zklab_base::time_text::{format_duration};
 use zkd_proto::ids::Zxid;
 use zklab_base::event::{
     EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, sync_mode_name,
@@ -15,7 +16,6 @@ use zklab_ensemble::fault::disk::DiskEffect;
 use super::servers::withheld;
 use super::{Evidence, Finding};
 use crate::analysis::history_entry::{EntryKind, HistoryEntry, or_unknown};
-use crate::analysis::time_text::format_duration;
 use crate::analysis::witness::describe_response_briefly;
 
 /// Number of steps above which less important ones are dropped.

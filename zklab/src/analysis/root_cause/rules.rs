@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use zklab_base::time_text::{format_exact_offset};
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 use zklab_base::event::DeliveryStatus;
@@ -15,7 +16,7 @@ use zklab_ensemble::observe::txn_trace::TxnMessage;
 use super::disk::TxnPresence;
 use super::protocol::{Action, Step};
 use super::{Evidence, Finding};
-use crate::analysis::time_text::format_time_since_start as time;
+use format_exact_offset as time;
 
 /// A rule of Zab: its name in signatures, and what a server did that broke it.
 pub(super) type ZabRule = (&'static str, &'static str);

@@ -1,11 +1,11 @@
 //! The history of the write on each server, for the report's table.
 
+use zklab_base::time_text::{format_exact_offset};
 use zklab_base::event::DeliveryStatus;
 use zklab_ensemble::observe::txn_trace::TxnMessage;
 
 use super::disk::TxnPresence;
 use super::{Evidence, narrative};
-use crate::analysis::time_text::format_time_since_start;
 
 /// History of the write on one server.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +24,7 @@ pub(crate) struct WriteHistoryOnServer {
 
 pub(super) fn history(evidence: &Evidence<'_>, node: &str) -> WriteHistoryOnServer {
     let write_us = evidence.write_time_us().unwrap_or_default();
-    let line = |at_us, text: &str| format!("{} {text}", format_time_since_start(at_us));
+    let line = |at_us, text: &str| format!("{} {text}", format_exact_offset(at_us));
 
     let lanes = evidence.timeline.lanes.iter();
     let state = lanes

@@ -5,6 +5,7 @@
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
+use zklab_base::time_text::{format_ms};
 use zklab_base::event::{FaultKind, LabEventKind};
 use zklab_ensemble::cluster::status::{NodeStatus, Status};
 
@@ -373,9 +374,9 @@ fn latencies(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
     let now = match values.iter().rev().flatten().next() {
         None => "–".to_owned(),
         Some(None) => "NO REPLY".to_owned(),
-        Some(Some(us)) => format!("{} now", crate::report::format_ms(*us as f64 / 1e3)),
+        Some(Some(us)) => format!("{} now", format_ms(*us as f64 / 1e3)),
     };
-    let most_text = format!("{} max", crate::report::format_ms(most as f64 / 1e3));
+    let most_text = format!("{} max", format_ms(most as f64 / 1e3));
     draw_plot_title(pen, y, "write latency", &now, &most_text);
 
     for (column, value) in (0..columns).zip(&values) {

@@ -1,6 +1,7 @@
 //! Writes the `README.md` of the directory that `zklab shrink` leaves, for a reader who does not know
 //! zklab: the release, the cause and the steps in plain words.
 
+use zklab_base::time_text::{format_duration, format_exact_offset};
 use zklab_base::event::LabEventKind;
 use zklab_ensemble::node::secrets::conceal;
 use zklab_scenario::artifacts::read::RunData;
@@ -12,7 +13,6 @@ use zklab_scenario::{Plan, shell_path};
 use super::markdown::{cell, code};
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::rule_text::capitalize;
-use crate::analysis::time_text::{format_duration, format_time_since_start};
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 
@@ -102,7 +102,7 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
         let step = plan.steps.iter().find(|step| step.id == action.step);
         let sentence =
             step.map(describe_trigger).unwrap_or_default() + &describe_action(data, action);
-        let at = format_time_since_start(action.t_us);
+        let at = format_exact_offset(action.t_us);
         let quoted = code(&action.resolved);
         text += &format!(
             "{number}. {} ({quoted} at {at}).\n",

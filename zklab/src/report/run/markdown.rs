@@ -1,7 +1,8 @@
 //! Writes verdicts as Markdown, for a CI job summary or a comment, and comparisons of runs as a
 //! table.
 
-use zklab_ensemble::account::{Account, format_time};
+use zklab_base::time_text::{format_ms, format_offset};
+use zklab_ensemble::account::{Account, };
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::ProgramResult;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
@@ -15,7 +16,7 @@ use crate::analysis::timeline::RunTimeline;
 use crate::analysis::{rule_text, time_text, witness};
 use crate::report::account::{AccountRow, FailureAccount, RowStyle, screen_rows};
 use crate::report::takeover::describe_outcome;
-use crate::report::{capitalize, format_ms};
+use crate::report::{capitalize, };
 
 /// Escapes text so that it cannot end a table cell or start an HTML tag.
 pub(super) fn cell(text: &str) -> String {
@@ -140,7 +141,7 @@ fn running_lab(lab: &RunData, style: RowStyle) -> String {
     text.extend((run.account.as_ref()).map(|account| account_text(account, style)));
 
     for record in takeovers_of(lab, (run.ms * 1e3) as u64) {
-        let time = format_time(record.fault.t_us + record.observed_us);
+        let time = format_offset(record.fault.t_us + record.observed_us);
         let outcome = format!("{}: {}", record.path, describe_outcome(&record));
         text += &format!("\n{time}: {}\n", cell(&outcome));
     }

@@ -1,11 +1,12 @@
 //! Terminal output for the applications that run in a lab.
 
+use zklab_base::time_text::{format_ms};
 use zklab_ensemble::cluster::status::AppStatus;
 use zklab_ensemble::fault::action::AppAction;
 use zklab_ensemble::supervisor::protocol::UpReport;
 
 use super::ensemble::table;
-use crate::report::{Printer, format_ms, format_uptime};
+use crate::report::{Printer, format_uptime};
 
 /// Prints a table of the applications' status, or nothing if there are none.
 pub fn status(out: &Printer, apps: &[AppStatus]) {

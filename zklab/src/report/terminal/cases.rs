@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde_json::json;
+use zklab_base::time_text::{format_ms};
 use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
@@ -12,7 +13,7 @@ use zklab_scenario::{Plan, RunRecord, Verdict, shell_path};
 use crate::analysis::root_cause::RootCause;
 use crate::report::account::FailureAccount;
 use crate::report::run::{self, LoadSeries, RunData, Totals, WitnessEntry};
-use crate::report::{Printer, format_ms, takeover};
+use crate::report::{Printer, takeover};
 
 /// Maximum number of faults listed for a failed case. The run directory has all of them.
 const FAULTS_SHOWN_MAX: usize = 6;

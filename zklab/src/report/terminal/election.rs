@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use zklab_base::time_text::{format_ms};
 use zklab_base::event::EventSource;
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::id::NodeId;
@@ -11,7 +12,7 @@ use zklab_ensemble::load::writers::WriterStats;
 use zklab_ensemble::observe::waterfall::{Reelection, join_names};
 use zklab_ensemble::supervisor::protocol::KillReport;
 
-use crate::report::{Printer, format_ms};
+use crate::report::{Printer, };
 
 /// Width of the waterfall's bars in columns.
 const BAR_WIDTH: f64 = 14.0;

@@ -3,6 +3,7 @@
 use tabled::builder::Builder;
 use tabled::settings::object::{Columns, Rows};
 use tabled::settings::{Alignment, Modify, Padding, Style};
+use zklab_base::time_text::{format_ms};
 use zklab_base::error::Exit;
 use zklab_base::event::{FaultDetails, FaultKind, Role};
 use zklab_base::id::NodeId;
@@ -15,7 +16,7 @@ use zklab_ensemble::supervisor::protocol::{
 };
 
 use super::apps;
-use crate::report::{Printer, format_bytes, format_ms, format_uptime};
+use crate::report::{Printer, format_bytes, format_uptime};
 
 /// Formats a borderless table with two spaces between columns. The columns in `right` are
 /// right-aligned.

@@ -3,16 +3,17 @@
 use std::io::Write as _;
 use std::path::Path;
 
+use zklab_base::time_text::{format_duration, format_ms};
 use zklab_base::error::Exit;
 use zklab_ensemble::fault::heal::HealReport;
 use zklab_ensemble::fault::link_injection::FaultReport;
 use zklab_ensemble::fault::link_settings::{LinkReport, LinksReport};
-use zklab_ensemble::fault::links::change::{format_duration, format_rate, percent};
+use zklab_ensemble::fault::links::change::{format_rate, percent};
 use zklab_ensemble::fault::message::DropOrHoldReport;
 use zklab_ensemble::supervisor::protocol::PcapReport;
 
 use super::ensemble::table;
-use crate::report::{Printer, account, format_bytes, format_ms};
+use crate::report::{Printer, account, format_bytes, };
 
 /// Prints the result of injecting a network fault or resetting links.
 pub fn fault(out: &Printer, report: &FaultReport) {
@@ -42,7 +43,7 @@ pub fn fault(out: &Printer, report: &FaultReport) {
     let details = format!(
         "  {}; took effect in {}",
         report.links.join(" "),
-        format_us(report.effective_us)
+        format_duration(report.effective_us)
     );
     out.detail(&out.wrap(&details, 2));
 
@@ -236,13 +237,6 @@ fn or_dash(value: u64, shown: impl Fn(u64) -> String) -> String {
     }
 }
 
-fn format_us(us: u64) -> String {
-    if us < 1000 {
-        format!("{us} µs")
-    } else {
-        format_ms(zklab_base::clock::ms(us))
-    }
-}
 
 #[cfg(test)]
 mod tests {

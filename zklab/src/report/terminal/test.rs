@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::json;
+use zklab_base::time_text::{format_ms};
 use zklab_base::event::FaultKind;
 use zklab_ensemble::fault::takeover::{FaultImpact, TakeoverOutcome};
 use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
@@ -22,7 +23,7 @@ use zklab_scenario::{Case, RunRecord, Verdict};
 use super::test_failure::FailureContext;
 use crate::report::account::FailureAccount;
 use crate::report::run::{ElectionOutcome, RunData, RunTimeline};
-use crate::report::{Printer, format_ms, takeover};
+use crate::report::{Printer, takeover};
 
 /// An election that produced a leader.
 struct WonElection {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use zklab_base::time_text::{format_duration};
 use zklab_scenario::runner::program;
 use zklab_scenario::{RunRecord, Verdict};
 
 use super::sweep::printable;
-use crate::analysis::time_text::format_duration;
 use crate::analysis::timeline::FaultSpan;
 use crate::report::Printer;
 

@@ -357,8 +357,8 @@ impl RealDisk {
     ///
     /// Apache ZooKeeper checks only next to the log directory, although its script creates the file
     /// in `dataDir`.
-    #[must_use]
-    pub fn has_initialize_marker(&self) -> bool {
+    #[cfg(test)]
+    fn has_initialize_marker(&self) -> bool {
         self.initialize_markers().any(|path| path.exists())
     }
 

@@ -287,7 +287,7 @@ impl FaultyDisk {
 
     /// Returns the number of file fsyncs so far.
     #[must_use]
-    pub fn sync_count(&self) -> u64 {
+    pub(crate) fn sync_count(&self) -> u64 {
         self.state.lock().syncs
     }
 }

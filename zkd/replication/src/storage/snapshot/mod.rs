@@ -244,15 +244,6 @@ impl<D: Disk> SnapshotWriter<D> {
         Ok(())
     }
 
-    /// Fsyncs the file if enough was written that a later fsync would delay the transaction log.
-    /// Returns true if it did.
-    ///
-    /// # Errors
-    /// If the fsync fails.
-    pub fn fsync_if_step_written(&mut self) -> Result<bool, StorageError> {
-        self.fsync_if_unsynced_reaches(UNSYNCED_MAX_WHILE_SERVING)
-    }
-
     /// Fsyncs the file if at least `bytes` were written since its last fsync.
     pub(super) fn fsync_if_unsynced_reaches(&mut self, bytes: u64) -> Result<bool, StorageError> {
         if self.position - self.fsynced_offset < bytes {

@@ -140,7 +140,9 @@ fn large_snapshot_is_fsynced_in_steps_and_can_be_abandoned() {
     let mut writer = SnapshotWriter::begin(disk.clone(), Zxid(1), Compression::None).unwrap();
     let synced = [0; 4].map(|_| {
         writer.write_chunk(&vec![7; 300 << 10]).unwrap();
-        writer.fsync_if_step_written().unwrap()
+        writer
+            .fsync_if_unsynced_reaches(snapshot::UNSYNCED_MAX_WHILE_SERVING)
+            .unwrap()
     });
     assert_eq!(synced, [false, true, false, true]);
     assert_eq!(
@@ -176,40 +178,10 @@ fn snappy_framing_errors_are_described() {
 }
 
 #[test]
-fn tree_at_replays_the_log_and_checks_the_digest() {
-    let (name, last, _, begun, digest) = APACHE_DIRS[0];
+fn fuzzy_snapshot_reaches_at_least_the_zxid_in_its_name() {
+    let (name, _, _, begun, _) = APACHE_DIRS[0];
     let (disk, snapshot) = (captured_disk(name), format!("snapshot.{begun:x}"));
-    let from = |snapshot| rebuild_tree_at(&disk, snapshot, Zxid(begun), Zxid(last), u64::MAX);
-    assert_eq!(from(&snapshot).unwrap().unwrap().digest(), digest);
-    assert!(from("snapshot.0").is_err());
     assert!(read_snapshot(&disk, &snapshot).unwrap().newest_zxid() >= Zxid(begun));
-}
-
-/// Regression test: the admin command `snapshot` failed if the first write after an election or a
-/// SNAP arrived while it ran.
-#[test]
-fn tree_at_needs_exactly_the_txns_after_the_snapshot() {
-    let (name, last, _, begun, digest) = APACHE_DIRS[0];
-    let (source, snapshot) = (captured_disk(name), format!("snapshot.{begun:x}"));
-    let (begun, last) = (Zxid(begun), Zxid(last));
-    let txns = txns_between(&source, begun, last, u64::MAX)
-        .unwrap()
-        .unwrap();
-    let rebuilt = |txns: &[(Zxid, Bytes)], bytes_max| {
-        let disk = disk_with_log(&[]);
-        disk.put(Dir::Snap, &snapshot, &source.get(Dir::Snap, &snapshot));
-        let mut writer = LogWriter::new(disk.clone(), PREALLOC, true, begun);
-        for (zxid, txn) in txns {
-            writer.append(*zxid, txn).unwrap();
-        }
-        writer.sync().unwrap();
-        let tree = rebuild_tree_at(&disk, &snapshot, begun, last, bytes_max).unwrap();
-        tree.map(|tree| tree.digest())
-    };
-    assert_eq!(rebuilt(&txns, u64::MAX), Some(digest));
-    assert_eq!(rebuilt(&txns[1..], u64::MAX), None);
-    assert_eq!(rebuilt(&txns[..txns.len() - 1], u64::MAX), None);
-    assert_eq!(rebuilt(&txns, 1), None);
 }
 
 #[test]
@@ -304,7 +276,7 @@ fn files_created_together_have_distinct_identities() {
 #[test]
 fn duplicate_txn_is_not_a_gap() {
     let disk = disk_with_log(&[1, 2, 2, 3]);
-    let txns = txns_between(&disk, Zxid(1), Zxid(3), u64::MAX).unwrap();
+    let txns = txns_between(&disk, Zxid(1), Zxid(3), 1 << 30).unwrap();
     assert_eq!(txns.map(|txns| txns.len()), Some(2));
     let mut log = LogFileScanner::open(&disk, "log.1").unwrap();
     while let Some(item) = log.next_item().unwrap() {

@@ -449,28 +449,34 @@ fn purge_keeps_three_complete_snapshots_and_their_logs() {
     );
 }
 
+/// Reads a range of the log in one chunk.
+fn txns_between(
+    disk: &impl Disk,
+    after: Zxid,
+    until: Zxid,
+    bytes_max: u64,
+) -> Result<Option<Vec<(Zxid, Bytes)>>, StorageError> {
+    catch_up::CatchUpReader::new(usize::MAX).read(disk, (after, until), bytes_max)
+}
+
 #[test]
 fn txns_are_read_back_for_a_learner() {
     let disk = captured_disk("A-393/s1");
     let z = |counter: i64| Zxid(0x1_0000_0000 + counter);
     let between = |after, until, bytes_max| txns_between(&disk, after, until, bytes_max).unwrap();
-    let txns = between(z(0x20), z(0x40), u64::MAX).unwrap();
+    let txns = between(z(0x20), z(0x40), 1 << 30).unwrap();
     assert_eq!(txns.first().unwrap().0, z(0x21));
     assert_eq!(txns.last().unwrap().0, z(0x40));
     assert_eq!(txns.len(), 0x20, "across two files");
     assert_eq!(between(z(0x20), z(0x20), 0), Some(vec![]));
     assert_eq!(between(z(0x20), z(0x40), 1000), None, "too many bytes");
-    assert_eq!(between(z(0), z(0x40), u64::MAX), None, "not in the log");
-    assert_eq!(between(z(0xff), z(0x100), u64::MAX), None, "not in the log");
+    assert_eq!(between(z(0), z(0x40), 1 << 30), None, "not in the log");
+    assert_eq!(between(z(0xff), z(0x100), 1 << 30), None, "not in the log");
     assert_eq!(
-        between(z(0x50), Zxid(0x3_0000_00ff), u64::MAX),
+        between(z(0x50), Zxid(0x3_0000_00ff), 1 << 30),
         None,
         "the log ends earlier"
     );
-    // The range may span epochs.
-    let last = Zxid(0x3_0000_0053);
-    let txns = between(z(0x50), last, u64::MAX).unwrap();
-    assert_eq!(txns.last().unwrap().0, last);
 }
 
 #[test]
@@ -595,7 +601,10 @@ fn preallocation_is_sparse() {
     assert_eq!(recovered.last_zxid, Zxid(1));
     let (snapshots, logs) = disk_usage(&disk).unwrap();
     assert_eq!(logs, 16 + (64 << 20));
-    assert_eq!(newest_snapshot_size(&disk).unwrap(), Some(snapshots));
+    assert_eq!(
+        snapshots,
+        disk.open(Dir::Snap, "snapshot.0").unwrap().size().unwrap()
+    );
 }
 
 #[test]

@@ -69,7 +69,7 @@ impl<D: Disk> FuzzySnapshot<D> {
     }
 
     /// Works like [`Self::with_options`], for a thread that runs beside the storage thread.
-    pub fn in_background(
+    pub(crate) fn in_background(
         disk: D,
         zxid: Zxid,
         options: &StorageOptions,

@@ -197,7 +197,7 @@ pub struct Leader {
     /// entry is removed when a quorum replies to a later PING.
     pub(super) departed_followers: BTreeMap<ServerId, PingId>,
     pub(super) out: LeaderReady,
-    /// See [`Self::take_messages`].
+    /// See [`Self::pop_message`].
     pub(super) messages_for_pipeline: VecDeque<LearnerMessage>,
     pub(super) now: Instant,
     pub(super) timers: TimerTable<LeaderTimer>,
@@ -319,12 +319,6 @@ impl Leader {
     /// Call this after every [`LeaderInput::Packet`], before any other input. A session's writes
     /// stay in order only if they and the session's moves between servers are processed in arrival
     /// order.
-    #[must_use]
-    pub fn take_messages(&mut self) -> Vec<LearnerMessage> {
-        std::mem::take(&mut self.messages_for_pipeline).into()
-    }
-
-    /// Returns the first of [`Self::take_messages`]. The queue keeps its memory for the next packet.
     pub(crate) fn pop_message(&mut self) -> Option<LearnerMessage> {
         self.messages_for_pipeline.pop_front()
     }
@@ -471,7 +465,7 @@ impl Leader {
     }
 
     /// Sends the response to a learner's REVALIDATE, if the learner is still connected.
-    pub fn send_revalidation(&mut self, request: &Revalidation, valid: bool) {
+    pub(crate) fn send_revalidation(&mut self, request: &Revalidation, valid: bool) {
         if !self.is_over && self.links.contains_key(&request.link) {
             self.send(request.link, wire::revalidated(request.session, valid));
         }
@@ -560,7 +554,7 @@ impl Leader {
     /// logged transactions that the caller must still apply to its tree, and the next unused batch
     /// id.
     #[must_use]
-    pub fn into_history(self) -> (History, Vec<Proposal>, BatchId) {
+    pub(crate) fn into_history(self) -> (History, Vec<Proposal>, BatchId) {
         self.writes.into_parts()
     }
 
@@ -607,7 +601,7 @@ impl Leader {
 
     /// Ends the leadership immediately. Unsent packets and unsubmitted writes are dropped; the next
     /// [`Self::ready`] reports `reason` and closes all connections.
-    pub fn resign(&mut self, reason: &str) {
+    pub(crate) fn resign(&mut self, reason: &str) {
         self.end_role(reason.to_owned());
     }
 

@@ -415,20 +415,6 @@ fn inform_replaces_its_queued_proposal() {
 }
 
 #[test]
-fn only_epoch_zero_txns_are_a_standalone_history() {
-    for (current, last, is_own) in [
-        (0, z(0, 1), true),
-        (0, z(0, 0), false),
-        (1, z(0, 1), false),
-        (0, z(1, 1), false),
-    ] {
-        let config = learner_config(2, LearnerKind::Participant);
-        let learner = Learner::new(config, history(1, current, &[last]), BatchId(1), NOW);
-        assert_eq!(learner.has_standalone_history(), is_own, "{current} {last}");
-    }
-}
-
-#[test]
 fn ended_role_still_reports_its_warnings() {
     let mut leader = leader(3);
     establish(&mut leader, &[2]);

@@ -34,7 +34,7 @@ fn packets(path: &Path) -> Vec<QuorumPacket> {
     let mut out = Vec::new();
     let mut encoded = Vec::new();
     let mut rest = bytes.clone();
-    while let Some(length) = wire::packet_len(&rest).unwrap() {
+    while let Some(length) = wire::packet_len_within(&rest, wire::DEFAULT_PAYLOAD_MAX).unwrap() {
         let frame = rest.split_to(length);
         let packet = QuorumPacket::decode(&mut Reader::shared(&frame)).unwrap();
         packet.encode(&mut Writer::new(&mut encoded));
@@ -384,7 +384,7 @@ impl<'a> Replay<'a> {
             self.leader.step(NOW, LeaderInput::SnapshotSent(LINK));
             self.drain();
         }
-        for message in self.leader.take_messages() {
+        for message in Vec::from_iter(std::iter::from_fn(|| self.leader.pop_message())) {
             match message {
                 LearnerMessage::Revalidation(request) => {
                     let valid = self.revalidate_results.pop_front().unwrap_or(true);

@@ -122,7 +122,7 @@ impl TranscriptRunner {
     fn leader(&mut self, input: LeaderInput) {
         if let Some(leader) = &mut self.leader {
             leader.step(self.now, input);
-            for asked in leader.take_messages() {
+            for asked in Vec::from_iter(std::iter::from_fn(|| leader.pop_message())) {
                 self.on_learner_message(asked);
             }
         }

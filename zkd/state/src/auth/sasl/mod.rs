@@ -162,7 +162,7 @@ impl Exchange {
 
     /// Converts the recorded verification result into the next step. Returns `None` while no result
     /// is available.
-    pub fn take_step_from_gss_outcome(
+    pub(crate) fn take_step_from_gss_outcome(
         &mut self,
         config: &SaslConfig,
     ) -> Option<Result<SaslStep, SaslError>> {

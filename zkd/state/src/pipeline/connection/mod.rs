@@ -295,7 +295,7 @@ impl ServerCnxn {
 
     /// Returns the time at which the connection was accepted.
     #[must_use]
-    pub fn accepted_at(&self) -> Instant {
+    pub(crate) fn accepted_at(&self) -> Instant {
         self.accepted_at
     }
 

@@ -175,7 +175,7 @@ impl Prep {
     /// [`ErrorCode::MarshallingError`] itself. An Apache ZooKeeper 3.9 leader would give it the
     /// previous transaction's zxid and stop committing.
     #[must_use]
-    pub fn can_decode(op: OpCode, record: &[u8]) -> bool {
+    pub(crate) fn can_decode(op: OpCode, record: &[u8]) -> bool {
         operation::can_decode(op, record)
     }
 
@@ -260,7 +260,7 @@ impl Prep {
 
     /// Drops all outstanding changes. Called when the server gains or loses leadership, because
     /// changes that were never committed must not affect later validation.
-    pub fn clear_outstanding_changes(&mut self) {
+    pub(crate) fn clear_outstanding_changes(&mut self) {
         self.outstanding = OutstandingChanges::default();
         self.sequences = OverflowSequences::default();
         self.closings = PendingCloses::default();

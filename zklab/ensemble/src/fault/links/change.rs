@@ -5,6 +5,7 @@
 use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
+use zklab_base::time_text::{format_time_value};
 use zklab_net::links::link::LinkFaults;
 
 /// Partial update of a link's fault settings. Fields that are `None` stay unchanged.
@@ -176,7 +177,7 @@ impl SettingKind {
     /// Formats a setting's value, if the change sets it. Probabilities are rounded.
     pub(crate) fn format(&self, change: &LinkChange) -> Option<String> {
         match self {
-            Self::Time(field) => field.get(change).map(format_duration),
+            Self::Time(field) => field.get(change).map(format_time_value),
             Self::Probability(field) => field.get(change).map(percent),
             Self::BurstLength(field) => field.get(change).map(|length| length.to_string()),
             Self::Rate(field) => field.get(change).map(format_rate),
@@ -263,15 +264,6 @@ pub fn percent(probability: f64) -> String {
     format!("{}%", (probability * 10_000.0).round() / 100.0)
 }
 
-/// Formats a duration, such as `20ms` or `1500µs`.
-#[must_use]
-pub fn format_duration(us: u64) -> String {
-    if us.is_multiple_of(1000) {
-        format!("{}ms", us / 1000)
-    } else {
-        format!("{us}µs")
-    }
-}
 
 /// Formats a bit rate, such as `10mbit`.
 #[must_use]

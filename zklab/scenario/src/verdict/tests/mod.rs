@@ -7,6 +7,7 @@ pub(super) mod run_builder;
 mod sessions;
 
 use serde_json::json;
+use zklab_base::time_text::{format_duration};
 use zkd_proto::prng::Prng;
 use zklab_check::history::{HistoryLine, OpKind, Outcome};
 use zklab_ensemble::observe::stall::LostTime;
@@ -33,7 +34,7 @@ fn on_both_sides(test: impl Fn(&mut Prng, u64)) {
 #[test]
 fn limit_and_account_round_a_time_alike() {
     for us in (10_000..990_000).step_by(130) {
-        let in_account = zklab_ensemble::account::format_span(us).replace(' ', "");
+        let in_account = format_duration(us).replace(' ', "");
         assert_eq!(expect::render_measured(us), in_account);
     }
 }

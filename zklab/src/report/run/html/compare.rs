@@ -1,11 +1,12 @@
 //! Compares several runs, such as one scenario on different servers, or before and after a change.
 
+use zklab_base::time_text::{format_duration, format_ms};
 use zklab_scenario::LoadRecord;
 use zklab_scenario::artifacts::availability::{Availability, FIGURE_TITLES};
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
-use super::{end, format_duration, timeline};
+use super::{end, timeline};
 use crate::analysis::elections::ElectionOutcome;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::{rule_text, time_text};
@@ -84,16 +85,16 @@ pub(in crate::report::run) fn rows(
         load_cell_text(data, |load| format_count(load.unknown))
     });
     row("median latency", &|data, _| {
-        load_cell_text(data, |load| format!("{:.1} ms", load.p50_ms))
+        load_cell_text(data, |load| format_ms(load.p50_ms))
     });
     row("99th percentile=p99 latency", &|data, _| {
-        load_cell_text(data, |load| format!("{:.1} ms", load.p99_ms))
+        load_cell_text(data, |load| format_ms(load.p99_ms))
     });
     row(
         "longest time without a write=longest write pause",
         &|data, _| {
             load_cell_text(data, |load| {
-                format_duration((load.longest_gap_ms * 1e3) as u64)
+                format_ms(load.longest_gap_ms)
             })
         },
     );
@@ -112,7 +113,7 @@ pub(in crate::report::run) fn rows(
     row("epochs", &|_, timeline| timeline.epochs.len().to_string());
     row(
         "machine stood still, longest=longest host stall",
-        &|data, _| format!("{:.0} ms", data.run.host_stall_max_ms),
+        &|data, _| format_ms(data.run.host_stall_max_ms),
     );
 
     add_availability_rows(runs, &mut rows);

@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use zklab_base::time_text::{format_duration, format_exact_offset};
 use zklab_base::event::LabEvent;
 use zklab_base::event::election::ElectionRecord;
-use zklab_ensemble::account::{Account, NodeCatchUp, format_span, length_us};
+use zklab_ensemble::account::{Account, NodeCatchUp, length_us};
 
 use super::player::{self, ElectionFocus};
-use super::{election_summary, format_duration, format_time_since_start};
+use super::{election_summary, };
 use crate::analysis::elections::{self, DiagramRow, Election, ElectionOutcome, RowKind};
 use crate::analysis::playback::playbacks;
 use crate::analysis::timeline::RunTimeline;
@@ -112,7 +113,7 @@ fn summary(election: &Election, record: Option<&ElectionRecord>, account: &Accou
             match outages.find(|outage| outage.start <= *at_us && *at_us <= outage.end) {
                 Some(outage) => format!(
                     "{leader} became leader of epoch {epoch} after {} without quorum{write}",
-                    format_span(length_us(&outage))
+                    format_duration(length_us(&outage))
                 ),
                 None => format!(
                     "{leader} became leader of epoch {epoch} after {}{write}",
@@ -152,7 +153,7 @@ fn open_election(
     if election.is_won() {
         page.element("b", &[], election.label());
     }
-    page.element("time", &[], format_time_since_start(election.origin_us()));
+    page.element("time", &[], format_exact_offset(election.origin_us()));
     page.text(" ").text(heading).close("summary");
 }
 

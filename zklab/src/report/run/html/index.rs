@@ -4,13 +4,13 @@
 use std::path::{Component, Path, PathBuf};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use zklab_base::time_text::{format_ms};
 use zklab_base::error::LabError;
 use zklab_scenario::artifacts::coverage::RecoveryCoverage;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use super::super::junit::CaseEntry;
 use super::super::{Totals, describe_attempts, describe_networks};
-use super::format_duration;
 use crate::analysis::{rule_text, time_text};
 use crate::report::capitalize;
 use crate::report::markup::Markup;
@@ -262,7 +262,6 @@ impl RunIndex {
             }
 
             let load = run.workload();
-            let ms = |ms: f64| format_duration((ms * 1e3) as u64);
             table.cell("number", format_count(run.faults as u64));
             table.cell(
                 "number",
@@ -270,9 +269,9 @@ impl RunIndex {
             );
             table.cell(
                 "number",
-                load.map_or(String::new(), |load| ms(load.longest_gap_ms)),
+                load.map_or(String::new(), |load| format_ms(load.longest_gap_ms)),
             );
-            table.cell("number", ms(run.ms));
+            table.cell("number", format_ms(run.ms));
         }
         table.end();
 

@@ -31,7 +31,6 @@ pub use self::index::{RunIndex, write_index, write_index_as};
 use self::player::ElectionFocus;
 use crate::analysis::owners::OwnerHistory;
 use crate::analysis::root_cause::RootCause;
-use crate::analysis::time_text::{format_duration, format_time_since_start};
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 use crate::report::markup::Markup;

@@ -1,13 +1,12 @@
 //! Shows who owned the applications' ephemeral znodes and locks: as lanes of the timeline, and as a
 //! table for each path.
 
+use zklab_base::time_text::{format_duration, format_ms, format_exact_offset};
 use zklab_net::traffic::count_noun;
 
 use super::canvas::{Canvas, bar};
-use super::{format_duration, format_time_since_start};
 use crate::analysis::owners::OwnerHistory;
 use crate::analysis::timeline::RunTimeline;
-use crate::report::format_ms;
 use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::takeover::describe_outcome;
@@ -51,7 +50,7 @@ pub(super) fn draw_lanes(canvas: &mut Canvas, histories: &[OwnerHistory], end_us
             let title = format!(
                 "{} at {}, for {}",
                 change.describe(),
-                format_time_since_start(span.start),
+                format_exact_offset(span.start),
                 format_duration(span.end - span.start)
             );
 
@@ -118,7 +117,7 @@ fn write_takeovers(page: &mut Markup, history: &OwnerHistory) {
     for record in &history.takeovers {
         table
             .row("")
-            .cell("number", format_time_since_start(record.fault.t_us));
+            .cell("number", format_exact_offset(record.fault.t_us));
         table
             .cell("", &record.fault.text)
             .cell("", record.victim.name());
@@ -154,7 +153,7 @@ fn write_changes(page: &mut Markup, history: &OwnerHistory, timeline: &RunTimeli
             None => ("mark fail", "gap"),
         };
         table.row("").cell(class, word);
-        table.cell("number", format_time_since_start(span.start));
+        table.cell("number", format_exact_offset(span.start));
         table.cell("number", &change.at).cell("", change.describe());
         table.cell("number", format_duration(span.end - span.start));
 
@@ -170,7 +169,7 @@ fn write_changes(page: &mut Markup, history: &OwnerHistory, timeline: &RunTimeli
             format!(
                 "{} at {}",
                 epoch.leader,
-                format_time_since_start(epoch.at_us)
+                format_exact_offset(epoch.at_us)
             )
         });
         table.cell("", Vec::from_iter(epochs).join(", "));

@@ -2,11 +2,11 @@
 //! axis and a title at its left.
 
 use serde_json::{Value, json};
+use zklab_base::time_text::{format_duration, format_exact_offset};
 use zklab_scenario::artifacts::load_series::{TimeBucket, WriteGap};
 use zklab_scenario::artifacts::read::RunData;
 
 use super::canvas::{AXIS_START_X, AXIS_WIDTH, Canvas, bar, text_width, tick};
-use super::{format_duration, format_time_since_start};
 use crate::analysis::timeline::{HostStall, LagSeries, RunTimeline};
 use crate::report::markup::format_coordinate;
 use crate::report::terminal::history::format_count;
@@ -171,8 +171,8 @@ impl<'s> Plots<'s> {
                 let title = format_args!(
                     "no write was acknowledged for {}, from {} to {}",
                     format_duration(gap.length_us()),
-                    format_time_since_start(gap.from_us),
-                    format_time_since_start(gap.to_us)
+                    format_exact_offset(gap.from_us),
+                    format_exact_offset(gap.to_us)
                 );
                 bar(chart, scale, "gap", span, (y, OPS_HEIGHT), title);
             }
@@ -294,7 +294,7 @@ impl<'s> Plots<'s> {
                 let title = format_args!(
                     "the host stalled for {}, until {}",
                     format_duration(took(stall)),
-                    format_time_since_start(stall.to_us)
+                    format_exact_offset(stall.to_us)
                 );
                 let span = (stall.from_us, stall.to_us);
                 let extent = (y + STALLS_HEIGHT - height, height);

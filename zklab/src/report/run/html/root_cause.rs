@@ -1,7 +1,7 @@
 //! Renders the root-cause analysis: the findings, one table row per server, and the sequence of
 //! events.
 
-use super::format_time_since_start;
+use zklab_base::time_text::{format_exact_offset};
 use crate::analysis::root_cause::{
     NarrativeStep, RootCause, SuspectWrite, TxnPresence, WriteHistoryOnServer,
 };
@@ -48,7 +48,7 @@ pub(super) fn table(page: &mut Markup, analysis: &RootCause) {
     let was = match &write.ack {
         Some(ack) => format!(
             "state when acknowledged ({})",
-            format_time_since_start(ack.at_us)
+            format_exact_offset(ack.at_us)
         ),
         None => "state when requested".to_owned(),
     };
@@ -97,7 +97,7 @@ fn describe_write(write: &SuspectWrite) -> String {
             text.push_str(&format!(
                 "; {} received the acknowledgement from {server} at {}.",
                 ack.client,
-                format_time_since_start(ack.at_us)
+                format_exact_offset(ack.at_us)
             ));
         }
         None => text.push_str(&format!("{}.", write.unacked_outcome_note)),
@@ -150,7 +150,7 @@ pub(super) fn narrative(page: &mut Markup, steps: &[NarrativeStep]) {
             ""
         };
         page.open("li", &[("class", &class)]);
-        page.element("time", &[], format_time_since_start(step.at_us));
+        page.element("time", &[], format_exact_offset(step.at_us));
         page.open("span", &[]);
         page.element("b", &[], step.actors.join(" "));
         let text = match step.actors.len() {

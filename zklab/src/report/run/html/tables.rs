@@ -1,10 +1,10 @@
 //! Tables of the HTML report: steps, expectations, checks, workload and environment.
 
+use zklab_base::time_text::{format_ms, format_exact_offset};
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::CheckStatus;
 use zklab_scenario::artifacts::record::Verdict;
 
-use super::{format_duration, format_time_since_start};
 use crate::analysis::{rule_text, time_text};
 use crate::report::markup::Markup;
 use crate::report::page::Table;
@@ -43,7 +43,7 @@ pub(super) fn steps(page: &mut Markup, run_dir: &RunData) {
                 false => ("mark fail", "failed"),
             };
             table.row("").cell(class, word);
-            table.cell("number", format_time_since_start(action.t_us));
+            table.cell("number", format_exact_offset(action.t_us));
             table.cell("", &action.step).cell("", &action.do_);
             if has_resolved {
                 table.cell("", &action.resolved);
@@ -119,7 +119,6 @@ pub(super) fn write_workload_stats(page: &mut Markup, run_dir: &RunData) {
         0 => String::new(),
         foreign => format!(", {foreign} of them using the zookeeper-client crate"),
     };
-    let ms = |ms: f64| format_duration((ms * 1e3) as u64);
 
     section(page, "load", "Workload", |page| {
         write_definition_list(
@@ -138,9 +137,9 @@ pub(super) fn write_workload_stats(page: &mut Markup, run_dir: &RunData) {
                 ),
                 (
                     "latency",
-                    format!("median {}, p99 {}", ms(load.p50_ms), ms(load.p99_ms)),
+                    format!("median {}, p99 {}", format_ms(load.p50_ms), format_ms(load.p99_ms)),
                 ),
-                ("longest write pause", ms(load.longest_gap_ms)),
+                ("longest write pause", format_ms(load.longest_gap_ms)),
                 (
                     "connections lost",
                     format_count(run_dir.load.lost_us.len() as u64),

@@ -1,12 +1,13 @@
 //! The first section of the report: the verdict, its evidence, and how to reproduce it.
 
+use zklab_base::time_text::{format_duration, format_ms, format_exact_offset};
 use zklab_base::event::{LabEvent, LabEventKind, sync_mode_name};
 use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::CheckStatus;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
-use super::{account, format_duration, format_time_since_start, root_cause, violations};
+use super::{account, root_cause, violations};
 use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness::WitnessEntry;
@@ -15,7 +16,7 @@ use crate::report::account::FailureAccount;
 use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::terminal::history::format_count;
-use crate::report::{capitalize, format_ms};
+use crate::report::{capitalize, };
 
 /// How long before the first witness operation events are listed as possible causes.
 const LOOKBACK_US: u64 = 1_500_000;
@@ -59,7 +60,7 @@ pub(super) fn header(page: &mut Markup, run_dir: &RunData, analysis: &RootCause)
         facts.push(format!("network {}", run.net));
     }
     if run.ms > 0.0 {
-        facts.push(format!("duration {:.1} s", run.ms / 1e3));
+        facts.push(format!("duration {}", format_ms(run.ms)));
     }
     facts.push(time_text::format_utc(&run.started));
     facts.retain(|fact| !fact.is_empty());
@@ -304,7 +305,7 @@ fn write_violation_context(
             format!(
                 "{} (since {})",
                 fault.text,
-                format_time_since_start(fault.from_us)
+                format_exact_offset(fault.from_us)
             )
         })
         .collect();
@@ -319,7 +320,7 @@ fn write_violation_context(
     );
     labeled_paragraph(
         page,
-        &format!("At {}", format_time_since_start(last)),
+        &format!("At {}", format_exact_offset(last)),
         &then,
     );
 
@@ -343,7 +344,7 @@ fn write_violation_context(
     page.open("ul", &[("class", &"before")]);
     for (at_us, nodes, text) in &merged[merged.len().saturating_sub(PRECEDING_MAX)..] {
         page.open("li", &[]);
-        page.element("time", &[], format_time_since_start(*at_us));
+        page.element("time", &[], format_exact_offset(*at_us));
         page.text(" ");
         page.element("b", &[], nodes.join(" "));
         page.text(format!(" {text}"));

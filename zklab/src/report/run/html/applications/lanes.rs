@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use zklab_base::time_text::{format_duration, format_exact_offset};
 use zklab_net::relay::{TraceKind, TraceRecord};
 use zklab_net::traffic::incidents::describe_request;
 use zklab_net::traffic::sessions::{SessionHistory, completes_handshake, is_expiry};
 use zklab_net::traffic::{is_application_request, is_write, op};
 
-use super::super::{format_duration, format_time_since_start};
 use super::{RecordedApplications, title};
 use crate::report::markup::{Markup, format_coordinate};
 
@@ -168,7 +168,7 @@ fn marks<'m>(
         let more = (count > 1).then(|| format!(" (and {} more)", count - 1));
         let tooltip = format!(
             "{}: {text}{}",
-            format_time_since_start(t_us),
+            format_exact_offset(t_us),
             more.unwrap_or_default()
         );
 
@@ -267,7 +267,7 @@ fn session_lane(
         let x = scale.x(record.t_us);
         let tooltip = format!(
             "{}: {}",
-            format_time_since_start(record.t_us),
+            format_exact_offset(record.t_us),
             incident.text
         );
         rectangle(

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use zklab_base::time_text::{format_exact_offset};
 use zklab_net::relay::{OTHER_CLIENTS_APP_NAME, TraceRecord};
 use zklab_net::traffic;
 use zklab_net::traffic::experience::apps_with_process_faults;
@@ -17,7 +18,6 @@ use zklab_net::traffic::summary::TrafficSummary;
 use zklab_scenario::artifacts::output::{self, OutputLine};
 use zklab_scenario::artifacts::read::RunData;
 
-use super::format_time_since_start;
 use crate::report::capitalize;
 use crate::report::markup::Markup;
 
@@ -137,7 +137,7 @@ fn summary(page: &mut Markup, traffic: TrafficSummary, run_dir: &RunData) {
     alerts.extend(warnings.map(|warning| {
         format!(
             "at {}, {}",
-            format_time_since_start(warning.t_us),
+            format_exact_offset(warning.t_us),
             warning.message
         )
     }));
@@ -168,7 +168,7 @@ fn app_output(page: &mut Markup, run_dir: &RunData, apps: &RecordedApplications<
     let lines: Vec<String> = match apps.timed_output(app) {
         [] => (String::from_utf8_lossy(&bytes).lines().map(str::to_owned)).collect(),
         timed => (timed.iter())
-            .map(|line| format!("{:>9}  {}", format_time_since_start(line.t_us), line.text))
+            .map(|line| format!("{:>9}  {}", format_exact_offset(line.t_us), line.text))
             .collect(),
     };
 

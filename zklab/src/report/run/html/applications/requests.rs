@@ -1,11 +1,11 @@
 //! Lists the requests of all sessions around each fault, with the command's output between them.
 
+use zklab_base::time_text::{format_exact_offset};
 use zklab_net::relay::{OTHER_CLIENTS_APP_NAME, TraceKind, TraceRecord};
 use zklab_net::traffic::incidents::{Incident, describe_request};
 use zklab_net::traffic::op;
 use zklab_net::traffic::sessions::completes_handshake;
 
-use super::super::format_time_since_start;
 use super::{RecordedApplications, title};
 use crate::report::markup::Markup;
 use crate::report::page::Table;
@@ -52,7 +52,7 @@ pub(super) fn write_incident_tables(page: &mut Markup, apps: &RecordedApplicatio
         page.element(
             "time",
             &[],
-            format_time_since_start(apps.trace[incident.index].t_us),
+            format_exact_offset(apps.trace[incident.index].t_us),
         );
         page.text(format!(" {}", incident.text.replace('`', "")));
         page.close("summary");
@@ -65,7 +65,7 @@ pub(super) fn write_incident_tables(page: &mut Markup, apps: &RecordedApplicatio
         for row in rows(apps, incident) {
             table
                 .row(row.class)
-                .cell("number", format_time_since_start(row.t_us));
+                .cell("number", format_exact_offset(row.t_us));
             table.cell("number", row.source).cell("code", row.action);
             table.cell("code", row.result);
         }

@@ -1,9 +1,9 @@
 //! Draws faults: a labeled bar above the lanes, and a band across the lanes of the affected nodes.
 
+use zklab_base::time_text::{format_exact_offset};
 use zklab_base::event::FaultKind;
 
 use super::super::canvas::{Canvas, TimeScale, bar, text_width};
-use super::super::format_time_since_start;
 use super::lanes;
 use crate::analysis::timeline::{FaultSpan, RunTimeline};
 
@@ -89,12 +89,12 @@ fn draw_fault(
     let until = if fault.stands {
         "to the end".to_owned()
     } else {
-        format!("to {}", format_time_since_start(fault.to_us))
+        format!("to {}", format_exact_offset(fault.to_us))
     };
     let title = format!(
         "{}: from {} {until}{}{}",
         fault.name(),
-        format_time_since_start(fault.from_us),
+        format_exact_offset(fault.from_us),
         listed("; nodes ", &fault.nodes),
         listed("; links ", &fault.links),
     );

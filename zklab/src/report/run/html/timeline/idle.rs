@@ -1,10 +1,10 @@
 //! Shortens the time in which nothing happened in a lab that was used by hand, and marks it.
 
+use zklab_base::time_text::{format_exact_offset};
 use zklab_base::event::LabEventKind;
 use zklab_scenario::artifacts::read::RunData;
 
 use super::super::canvas::{Canvas, IDLE_DRAWN_US, bar};
-use super::super::format_time_since_start;
 use crate::analysis::timeline::RunTimeline;
 
 const SECOND_US: u64 = 1_000_000;
@@ -69,7 +69,7 @@ pub(super) fn draw(canvas: &mut Canvas, begin_us: u64, y: f64, bottom: f64) {
             seconds @ ..120 => format!("{seconds} s"),
             seconds => format!("{} min", (seconds + 30) / 60),
         };
-        let [from, to] = [span.0, span.1].map(format_time_since_start);
+        let [from, to] = [span.0, span.1].map(format_exact_offset);
         canvas.in_zoomable_group(|chart, scale| {
             let what = if span.1 <= begin_us {
                 "not drawn"

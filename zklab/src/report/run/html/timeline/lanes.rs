@@ -1,10 +1,10 @@
 //! Draws one lane per node with its states over time, the quorum and the epochs below them, and
 //! host stalls in the background.
 
-use zklab_ensemble::account::{format_span, length_us};
+use zklab_base::time_text::{format_duration, format_exact_offset};
+use zklab_ensemble::account::{length_us};
 
 use super::super::canvas::{Canvas, bar};
-use super::super::{format_duration, format_time_since_start};
 use crate::analysis::timeline::{HostStall, NodeDisplayState, RunTimeline, TimelineLane};
 
 /// Height of a lane, and distance from one lane to the next.
@@ -23,8 +23,8 @@ pub(super) fn lane(canvas: &mut Canvas, lane: &TimelineLane, y: f64) {
                 lane.node,
                 span.state.as_str(),
                 format_duration(span.to_us - span.from_us),
-                format_time_since_start(span.from_us),
-                format_time_since_start(span.to_us)
+                format_exact_offset(span.from_us),
+                format_exact_offset(span.to_us)
             );
             let class = format!("lane {}", span.state.as_str());
             bar(chart, scale, &class, times, (y, HEIGHT), title);
@@ -62,8 +62,8 @@ pub(super) fn quorum(canvas: &mut Canvas, timeline: &RunTimeline, y: f64) {
 
     for outage in timeline.outages() {
         let span = (outage.start, outage.end);
-        let text = format!("no quorum for {}", format_span(length_us(&outage)));
-        let title = format!("{text}, from {}", format_time_since_start(outage.start));
+        let text = format!("no quorum for {}", format_duration(length_us(&outage)));
+        let title = format!("{text}, from {}", format_exact_offset(outage.start));
         canvas.in_zoomable_group(|chart, scale| {
             bar(chart, scale, "lane outage", span, (y, 18.0), title);
         });
@@ -87,7 +87,7 @@ pub(super) fn epochs(canvas: &mut Canvas, timeline: &RunTimeline, y: f64) {
         let title = format!(
             "epoch {}{under} from {}",
             epoch.epoch,
-            format_time_since_start(epoch.at_us)
+            format_exact_offset(epoch.at_us)
         );
         canvas.in_zoomable_group(|chart, scale| bar(chart, scale, class, span, (y, 18.0), title));
         let text = format!("{}{under}", epoch.epoch);

@@ -1,8 +1,8 @@
 //! Draws the markers that cross all lanes: elections, each with a number that links to its diagram,
 //! and the operations that prove the violation.
 
+use zklab_base::time_text::{format_exact_offset};
 use super::super::canvas::{Canvas, bar};
-use super::super::format_time_since_start;
 use crate::analysis::elections::{Election, ElectionOutcome};
 use crate::analysis::witness::WitnessEntry;
 use crate::report::markup::format_coordinate;
@@ -23,7 +23,7 @@ pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (
         let number = election.label();
         let title = format!(
             "election {number} at {}: {leader} leads epoch {epoch}; click for details",
-            format_time_since_start(election.from_us)
+            format_exact_offset(election.from_us)
         );
 
         let target = format!("#election-{}", index + 1);

@@ -7,7 +7,7 @@ mod lanes;
 mod marks;
 
 use serde_json::json;
-use zklab_ensemble::account::format_time;
+use zklab_base::time_text::{format_offset};
 use zklab_scenario::artifacts::read::RunData;
 
 use self::faults::FaultRows;
@@ -107,7 +107,7 @@ pub(super) fn draw(
     if timeline.begin_us > 0 {
         let note = format!(
             "The timeline and the elections below start at {}. `zklab report --html` takes longer, and draws all that the lab has kept.",
-            format_time(timeline.begin_us)
+            format_offset(timeline.begin_us)
         );
         page.element("p", &[("class", &"note")], note);
     }
