@@ -1,6 +1,6 @@
 //! Plain-language descriptions of rules and expectations.
 
-use zklab_base::time_text::{format_duration};
+use zklab_base::time_text::format_duration;
 use zklab_ensemble::fault::amount::Unit;
 use zklab_scenario::ExpectationResult;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};

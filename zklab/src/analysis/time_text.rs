@@ -1,6 +1,6 @@
 //! Formats durations and times for reports.
 
-use zklab_base::time_text::{format_duration};
+use zklab_base::time_text::format_duration;
 use zklab_scenario::ExpectationResult;
 use zklab_scenario::spec::expect::{LimitNumbers, LimitUnit};
 
@@ -27,9 +27,6 @@ pub(crate) fn format_got(result: &ExpectationResult) -> String {
         None => result.got.clone(),
     }
 }
-
-
-
 
 /// Reformats a UTC timestamp: `2026-12-17T19:45:36Z` becomes `2026-12-17 19:45:36 UTC`.
 #[must_use]

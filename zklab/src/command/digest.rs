@@ -7,10 +7,10 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
-use zklab_base::time_text::{format_ms};
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_base::event::HexZxid;
 use zklab_base::id::NodeId;
+use zklab_base::time_text::format_ms;
 use zklab_check::trees::TreeCopy;
 use zklab_ensemble::cluster::catch_up::CatchUpReport;
 use zklab_ensemble::cluster::status::{NodeState, NodeStatus, Status};

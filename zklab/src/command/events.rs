@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zklab_base::time_text::{format_duration};
 use zklab_base::error::{Exit, LabError, closest_match};
 use zklab_base::event::election::CatchUp;
 use zklab_base::event::{
     DeliveryStatus, EventSource, HexZxid, LabEvent, LabEventKind, WireMessageDetails,
 };
 use zklab_base::id::NodeId;
+use zklab_base::time_text::format_duration;
 use zklab_ensemble::node::process::ExitReason;
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
@@ -349,7 +349,10 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         K::FaultFlipped { id, on } => describe_fault_toggle(id, *on),
         K::FaultOn(fault) | K::FaultOff(fault) => format!("{} {}", fault.id, fault.fault),
         K::DiskError { error } => format!("a disk fault returned {error}"),
-        K::HostStall { ms } => format!("the host stalled for {}", format_duration(ms.saturating_mul(1000))),
+        K::HostStall { ms } => format!(
+            "the host stalled for {}",
+            format_duration(ms.saturating_mul(1000))
+        ),
         K::LabStarted { settings, .. } => settings.join(" "),
         K::LinksCut { links } if links.is_empty() => "no link is cut".to_owned(),
         K::LinksCut { links } => links.join(" "),
@@ -360,7 +363,10 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         K::LinkSilent {
             leader, silent_us, ..
         } => {
-            format!("no contact with {leader} for {}", format_duration(*silent_us))
+            format!(
+                "no contact with {leader} for {}",
+                format_duration(*silent_us)
+            )
         }
         K::LinkContact { leader } => format!("in contact with {leader} again"),
         K::NodeSuspended | K::NodeContinued => "by a signal that the lab did not send".to_owned(),

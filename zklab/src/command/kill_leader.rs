@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use zklab_base::time_text::{format_ms};
 use zklab_base::error::{Exit, LabError};
+use zklab_base::time_text::format_ms;
 use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_ensemble::observe::waterfall::join_names;
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use zklab_base::time_text::{format_offset, format_time_of_day};
-use zklab_ensemble::account::{
-    Account, Finding, IncidentStep, are_simultaneous, length_us,
-};
+use zklab_ensemble::account::{Account, Finding, IncidentStep, are_simultaneous, length_us};
 use zklab_scenario::artifacts::load_series::LoadSeries;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 

@@ -197,7 +197,6 @@ impl Printer {
     }
 }
 
-
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
 pub(crate) fn format_bytes(count: u64) -> String {

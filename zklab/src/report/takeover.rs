@@ -1,13 +1,12 @@
 //! Describes a takeover record in the same words for the terminal, HTML and Markdown.
 
-use zklab_base::time_text::{format_ms};
 use zklab_base::clock::ms;
 use zklab_base::event::FaultKind;
 use zklab_base::event::owner::ZnodeOwner;
+use zklab_base::time_text::format_ms;
 use zklab_ensemble::fault::takeover::{Takeover, TakeoverOutcome};
 use zklab_net::traffic::count_noun;
 use zklab_scenario::artifacts::applications::ApplicationRecord;
-
 
 /// Maximum number of records of one run in the terminal.
 const RECORDS_SHOWN_MAX: usize = 5;

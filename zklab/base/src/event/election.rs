@@ -2,8 +2,8 @@
 //!
 //! Invariant: a fact that the lab has not observed is `None`, and is described as unknown.
 
+use crate::time_text::format_duration;
 use serde::{Deserialize, Serialize};
-use crate::time_text::{format_duration};
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 
@@ -359,7 +359,10 @@ impl ElectionRecord {
     pub fn describe_start(&self) -> String {
         let start = match (self.started_by, self.fault_us, self.started_us) {
             (Some(node), Some(hit), Some(started)) => {
-                format!("{node} entered LOOKING {} later", format_duration(started.saturating_sub(hit)))
+                format!(
+                    "{node} entered LOOKING {} later",
+                    format_duration(started.saturating_sub(hit))
+                )
             }
             (Some(node), None, _) => {
                 let reason = self.reason.as_deref().unwrap_or("reason unknown");
@@ -409,4 +412,3 @@ impl ElectionRecord {
         lines
     }
 }
-

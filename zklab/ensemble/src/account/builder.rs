@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use zklab_base::time_text::{format_duration};
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::fault_kind::FaultGroup;
 use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
+use zklab_base::time_text::format_duration;
 
 use super::catch_ups::CatchUpTracker;
 use super::causes::{Cause, CauseId, Causes};

@@ -41,9 +41,7 @@ use zklab_base::id::NodeId;
 pub use self::builder::AccountBuilder;
 pub use self::joins::{JoinAttempt, JoinOutcome};
 pub use self::state::server_links;
-pub use self::text::{
-    Finding, describe_catch_ups, format_size, join_names,
-};
+pub use self::text::{Finding, describe_catch_ups, format_size, join_names};
 
 /// What happened in a lab during some period.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

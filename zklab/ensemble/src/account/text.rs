@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use zklab_base::time_text::{format_duration, format_offset};
 use zkd_proto::event::SyncMode;
-use zklab_base::clock::ms;
 use zklab_base::event::election::Criterion;
+use zklab_base::time_text::{format_duration, format_offset};
 
 use super::{
     Account, CatchUpCause, Election, IncidentStep, JoinAttempt, JoinOutcome, NodeCatchUp, Outage,
@@ -29,8 +28,6 @@ pub struct Finding {
     pub text: String,
 }
 
-
-
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
 pub fn format_size(count: u64) -> String {
@@ -42,7 +39,6 @@ pub fn format_size(count: u64) -> String {
     };
     format!("{:.1} {name}", count as f64 / unit)
 }
-
 
 /// Joins up to 7 names with spaces and counts the rest. An empty list yields "itself", for a leader
 /// that is its own quorum.
@@ -190,7 +186,10 @@ impl Outage {
         // The detection is worth a remark if it takes most of the time.
         let detection_us = self.noticed_us.map(|us| us.saturating_sub(self.from_us));
         if let Some(us) = detection_us.filter(|us| us * 2 > total_us) {
-            text += &format!(", of which {} until the servers noticed", format_duration(us));
+            text += &format!(
+                ", of which {} until the servers noticed",
+                format_duration(us)
+            );
         }
         if self.healed_us.is_some() && self.healed_us < self.to_us {
             let regain = format_duration(self.regain_us(end_us));
@@ -212,7 +211,8 @@ impl JoinAttempt {
         let length = format_duration(length_us);
         let mode = (self.mode).map(|mode| format!(" ({})", format_mode(mode)));
         let mode = mode.unwrap_or_default();
-        let limit = (self.init_limit_us).map(|us| format!("; initLimit is {}", format_duration(us)));
+        let limit =
+            (self.init_limit_us).map(|us| format!("; initLimit is {}", format_duration(us)));
         let limit = limit.unwrap_or_default();
 
         match &self.outcome {

@@ -3,9 +3,9 @@
 //! Every amount is an integer: durations in microseconds, probabilities in parts per million.
 //! Random choices are therefore identical on every host, and can be saved without loss.
 
-use zklab_base::time_text::{format_time_value};
 use zkd_proto::prng::Prng;
 use zklab_base::clock;
+use zklab_base::time_text::format_time_value;
 
 use super::links::change;
 

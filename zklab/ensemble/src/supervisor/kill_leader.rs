@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
-use zklab_base::time_text::{format_time_of_day};
 use zkd_proto::ids::Zxid;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{EventSource, LabEvent, LabEventKind, Role};
 use zklab_base::id::{NodeId, VotingRole};
+use zklab_base::time_text::format_time_of_day;
 use zklab_net::links::emulator::Emulator;
 
 use super::election_results::CATCH_UP_TIMEOUT;

@@ -17,7 +17,7 @@ use std::os::unix::fs::DirEntryExt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::net::TcpStream;
-use zklab_base::process_stat::{start_ticks, stat_of};
+use zklab_base::process_stat::{processes, start_ticks, stat_of};
 use zklab_base::tcp_table::socket_inodes;
 
 use super::sock_diag;

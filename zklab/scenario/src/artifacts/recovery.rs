@@ -3,10 +3,10 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use zklab_base::time_text::{format_ms};
 use zklab_base::clock::ms;
 use zklab_base::id::NodeId;
-use zklab_ensemble::account::{Account, };
+use zklab_base::time_text::format_ms;
+use zklab_ensemble::account::Account;
 use zklab_ensemble::observe::waterfall::join_names;
 
 use super::coverage::RecoveryCoverage;

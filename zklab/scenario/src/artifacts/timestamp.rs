@@ -21,7 +21,6 @@ fn format_utc(seconds: u64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
-
 #[cfg(test)]
 mod tests {
     use super::*;

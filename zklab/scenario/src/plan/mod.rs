@@ -20,6 +20,7 @@ use zklab_ensemble::fault::members::is_add_step;
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::fault::step;
 use zklab_ensemble::fault::step::{ParsedStep, StepOptions};
+use zklab_ensemble::fault::syntax::owner_path;
 use zklab_ensemble::load::ClientKind;
 use zklab_ensemble::load::canaries::CanaryConfig;
 use zklab_ensemble::node::secrets::conceal_action;
@@ -119,6 +120,12 @@ impl PlannedStep {
     #[must_use]
     pub(crate) fn exec_command(&self) -> Option<&str> {
         action::exec_command(&self.do_)
+    }
+
+    /// Returns the path in the action's selector `owner PATH`, if it has one.
+    pub(crate) fn owner_path(&self) -> Option<&str> {
+        let words = Vec::from_iter(self.do_.split_whitespace());
+        owner_path(&words).filter(|_| self.exec_command().is_none())
     }
 
     /// Returns true if the action has a label, such as `leader@A`, which only a run in a lab resolves.

@@ -7,7 +7,6 @@ use zklab_base::error::{Exit, LabError};
 use zklab_base::event::LabEvent;
 use zklab_base::event::owner::OwnerChange;
 use zklab_ensemble::fault::owner::{self, OwnerReport};
-use zklab_ensemble::fault::syntax::owner_path;
 use zklab_ensemble::observe::ownership::{changes_by_path, gaps, is_selected};
 use zklab_ensemble::supervisor::command_log::AppPresence;
 use zklab_ensemble::supervisor::protocol::Request;
@@ -135,10 +134,10 @@ impl Executor {
     /// Returns the step with the name of the application that `owner PATH` selects, once there is
     /// one.
     async fn with_resolved_owner(&self, step: &PlannedStep) -> Result<PlannedStep, String> {
-        let words = Vec::from_iter(step.do_.split_whitespace());
-        let Some(path) = owner_path(&words).filter(|_| step.exec_command().is_none()) else {
+        let Some(path) = step.owner_path() else {
             return Ok(step.clone());
         };
+        let words = Vec::from_iter(step.do_.split_whitespace());
 
         let begin_us = self.lab.timeline_now_us();
         loop {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use zklab_ensemble::fault::owner::OWNER;
 use zklab_ensemble::fault::takeover::{Takeover, TakeoverOutcome};
 use zklab_ensemble::observe::ownership::is_selected;
 
 use super::executor::Executor;
 use super::owners::{POLL_INTERVAL, successor_timeout};
+use crate::plan::PlannedStep;
 use crate::spec::expect::{NO_OWNER_MAX, TAKEOVER_MAX};
 
 /// Time for which a fault stays after a takeover that has a limit, in microseconds. A lock passes
@@ -27,18 +27,9 @@ impl Executor {
     /// for these, because a znode that registers a member never gets a successor.
     fn contended_owners(&self) -> Vec<(&str, u64)> {
         let limits = self.limits.times_by_path(TAKEOVER_MAX).iter();
-        let steps = self
-            .plan
-            .steps
-            .iter()
-            .filter(|step| step.exec_command().is_none());
-        let in_steps = steps.filter_map(|step| {
-            let words = step.do_.split_whitespace();
-            let mut pairs = words.clone().zip(words.skip(1));
-            pairs.find(|(word, path)| *word == OWNER && path.starts_with('/'))
-        });
+        let in_steps = self.plan.steps.iter().filter_map(PlannedStep::owner_path);
         (limits.map(|(path, us)| (path.as_str(), *us)))
-            .chain(in_steps.map(|(_, path)| (path, 0)))
+            .chain(in_steps.map(|path| (path, 0)))
             .collect()
     }
 

@@ -19,9 +19,9 @@ use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
-use zklab_base::time_text::{format_ms};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
+use zklab_base::time_text::format_ms;
 use zklab_ensemble::node::process::ExitReason;
 use zklab_ensemble::supervisor::protocol::{HexSeed, LabInfo, UpRequest};
 

@@ -2,15 +2,15 @@
 //!
 //! A runner that must decide whether to wait asks the same rules, with the facts so far.
 
-use zklab_base::time_text::{format_offset};
 use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_base::time_text::format_offset;
 
 use super::allowance::limiting_setting;
 use super::client_experience::{ClientExperience, FinalClientWait, Silence};
 use super::consistency::{SEE_LOGS, cut_short};
 use super::findings::{Checked, Judgment};
 use super::links::LinkDemand;
-use super::outages::{Outage, OutageRules, };
+use super::outages::{Outage, OutageRules};
 use super::sessions::{SessionLife, SessionModel, describe_client, first_missed_event};
 use super::{Findings, errors, missed, repairs};
 use crate::artifacts::evidence::RunEvidence;

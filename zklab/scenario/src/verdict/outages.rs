@@ -5,8 +5,8 @@
 
 use std::ops::Range;
 
-use zklab_base::time_text::{format_offset};
 use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_base::time_text::format_offset;
 use zklab_ensemble::observe::stall::LostTime;
 use zklab_ensemble::observe::waterfall::join_names;
 
@@ -37,7 +37,6 @@ pub(super) struct Outage {
     pub(super) is_truncated: bool,
     pub(super) description: String,
 }
-
 
 fn overlap(a: &Range<u64>, b: &Range<u64>) -> Range<u64> {
     let start = a.start.max(b.start);

@@ -11,9 +11,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 
-use zklab_base::time_text::{format_offset};
 use zklab_base::event::{HexZxid, LabEvent};
 use zklab_base::id::NodeId;
+use zklab_base::time_text::format_offset;
 use zklab_ensemble::load::LeftoverEphemeral;
 use zklab_ensemble::load::monitors::LOCKS_PATH;
 use zklab_ensemble::load::session_log::{ClientRole, Contact, SessionLog, SessionRecord};
@@ -23,7 +23,7 @@ use super::allowance::session_config;
 use super::leadership::Leadership;
 use super::links::LinkDemand;
 use super::missed;
-use super::outages::{OutageRules, };
+use super::outages::OutageRules;
 use crate::artifacts::facts::RunFacts;
 use crate::spec::expect::ExpectationResult;
 

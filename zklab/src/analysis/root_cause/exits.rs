@@ -1,7 +1,7 @@
 //! Finds the error with which a server exited by itself.
 
-use zklab_base::time_text::{format_exact_offset};
 use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_base::time_text::format_exact_offset;
 use zklab_scenario::unexpected_exit;
 
 use super::protocol::Action;

@@ -18,9 +18,9 @@ mod tests;
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use zklab_base::time_text::{format_exact_offset, format_time_of_day};
 use zkd_proto::ids::{SessionId, Xid, Zxid};
 use zklab_base::event::{EventSource, HexZxid};
+use zklab_base::time_text::{format_exact_offset, format_time_of_day};
 use zklab_scenario::CheckResult;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
@@ -435,10 +435,7 @@ impl<'a> Evidence<'a> {
             .unwrap_or_default();
         if run.lab_start_unix_ms > 0 {
             let time = format_time_of_day(run.lab_start_unix_ms + finding.at_us / 1000);
-            finding.evidence += &format!(
-                ". See {}/log at {time} UTC",
-                finding.node
-            );
+            finding.evidence += &format!(". See {}/log at {time} UTC", finding.node);
         }
         finding
     }
@@ -635,7 +632,7 @@ impl<'a> Evidence<'a> {
 
     /// Returns the quorum size.
     fn quorum(&self) -> usize {
-        usize::try_from(self.run_dir.run.nodes).unwrap_or(usize::MAX) / 2 + 1
+        usize::from(self.run_dir.run.nodes) / 2 + 1
     }
 }
 

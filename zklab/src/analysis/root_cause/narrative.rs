@@ -6,11 +6,11 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::mem::discriminant;
 
-use zklab_base::time_text::{format_duration};
 use zkd_proto::ids::Zxid;
 use zklab_base::event::{
     EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, sync_mode_name,
 };
+use zklab_base::time_text::format_duration;
 use zklab_ensemble::fault::disk::DiskEffect;
 
 use super::servers::withheld;

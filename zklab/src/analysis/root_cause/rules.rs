@@ -7,10 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zklab_base::time_text::{format_exact_offset};
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 use zklab_base::event::DeliveryStatus;
+use zklab_base::time_text::format_exact_offset;
 use zklab_ensemble::observe::txn_trace::TxnMessage;
 
 use super::disk::TxnPresence;

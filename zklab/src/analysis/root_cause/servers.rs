@@ -1,7 +1,7 @@
 //! The history of the write on each server, for the report's table.
 
-use zklab_base::time_text::{format_exact_offset};
 use zklab_base::event::DeliveryStatus;
+use zklab_base::time_text::format_exact_offset;
 use zklab_ensemble::observe::txn_trace::TxnMessage;
 
 use super::disk::TxnPresence;

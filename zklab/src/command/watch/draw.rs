@@ -5,8 +5,8 @@
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
-use zklab_base::time_text::{format_ms};
 use zklab_base::event::{FaultKind, LabEventKind};
+use zklab_base::time_text::format_ms;
 use zklab_ensemble::cluster::status::{NodeStatus, Status};
 
 use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};

@@ -1,8 +1,8 @@
 //! Writes the `README.md` of the directory that `zklab shrink` leaves, for a reader who does not know
 //! zklab: the release, the cause and the steps in plain words.
 
-use zklab_base::time_text::{format_duration, format_exact_offset};
 use zklab_base::event::LabEventKind;
+use zklab_base::time_text::{format_duration, format_exact_offset};
 use zklab_ensemble::node::secrets::conceal;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::ScheduleLine;

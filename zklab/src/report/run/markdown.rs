@@ -2,7 +2,7 @@
 //! table.
 
 use zklab_base::time_text::{format_ms, format_offset};
-use zklab_ensemble::account::{Account, };
+use zklab_ensemble::account::Account;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::ProgramResult;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
@@ -15,8 +15,8 @@ use crate::analysis::root_cause::RootCause;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::{rule_text, time_text, witness};
 use crate::report::account::{AccountRow, FailureAccount, RowStyle, screen_rows};
+use crate::report::capitalize;
 use crate::report::takeover::describe_outcome;
-use crate::report::{capitalize, };
 
 /// Escapes text so that it cannot end a table cell or start an HTML tag.
 pub(super) fn cell(text: &str) -> String {

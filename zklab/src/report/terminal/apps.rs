@@ -1,6 +1,6 @@
 //! Terminal output for the applications that run in a lab.
 
-use zklab_base::time_text::{format_ms};
+use zklab_base::time_text::format_ms;
 use zklab_ensemble::cluster::status::AppStatus;
 use zklab_ensemble::fault::action::AppAction;
 use zklab_ensemble::supervisor::protocol::UpReport;

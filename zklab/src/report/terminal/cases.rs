@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use serde_json::json;
-use zklab_base::time_text::{format_ms};
+use zklab_base::time_text::format_ms;
 use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};

@@ -3,16 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use zklab_base::time_text::{format_ms};
 use zklab_base::event::EventSource;
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::id::NodeId;
+use zklab_base::time_text::format_ms;
 use zklab_ensemble::fault::signal::FailureMode;
 use zklab_ensemble::load::writers::WriterStats;
 use zklab_ensemble::observe::waterfall::{Reelection, join_names};
 use zklab_ensemble::supervisor::protocol::KillReport;
 
-use crate::report::{Printer, };
+use crate::report::Printer;
 
 /// Width of the waterfall's bars in columns.
 const BAR_WIDTH: f64 = 14.0;

@@ -3,10 +3,10 @@
 use tabled::builder::Builder;
 use tabled::settings::object::{Columns, Rows};
 use tabled::settings::{Alignment, Modify, Padding, Style};
-use zklab_base::time_text::{format_ms};
 use zklab_base::error::Exit;
 use zklab_base::event::{FaultDetails, FaultKind, Role};
 use zklab_base::id::NodeId;
+use zklab_base::time_text::format_ms;
 use zklab_ensemble::cluster::status::{DigestStatus, NodeState, NodeStatus, Status};
 use zklab_ensemble::fault::action::ActionReport;
 use zklab_ensemble::node::VotingRole;

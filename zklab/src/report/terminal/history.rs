@@ -1,12 +1,12 @@
 //! Terminal output for workloads, history checks and transaction log comparisons.
 
 use serde_json::json;
-use zklab_base::time_text::{format_ms};
+use zklab_base::time_text::format_ms;
 use zklab_check::Verdict;
 use zklab_check::logs::LogsVerdict;
 use zklab_ensemble::load::LoadSummary;
 
-use crate::report::{Printer, };
+use crate::report::Printer;
 
 /// Formats a number with thousands separators, such as `19,884`.
 #[must_use]

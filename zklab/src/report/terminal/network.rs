@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::path::Path;
 
-use zklab_base::time_text::{format_duration, format_ms};
 use zklab_base::error::Exit;
+use zklab_base::time_text::{format_duration, format_ms};
 use zklab_ensemble::fault::heal::HealReport;
 use zklab_ensemble::fault::link_injection::FaultReport;
 use zklab_ensemble::fault::link_settings::{LinkReport, LinksReport};
@@ -13,7 +13,7 @@ use zklab_ensemble::fault::message::DropOrHoldReport;
 use zklab_ensemble::supervisor::protocol::PcapReport;
 
 use super::ensemble::table;
-use crate::report::{Printer, account, format_bytes, };
+use crate::report::{Printer, account, format_bytes};
 
 /// Prints the result of injecting a network fault or resetting links.
 pub fn fault(out: &Printer, report: &FaultReport) {
@@ -236,7 +236,6 @@ fn or_dash(value: u64, shown: impl Fn(u64) -> String) -> String {
         shown(value)
     }
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -2,14 +2,14 @@
 
 use std::path::Path;
 
-use zklab_base::time_text::{format_ms};
+use zklab_base::time_text::format_ms;
 use zklab_net::traffic::count_noun;
 use zklab_scenario::Verdict;
 use zklab_scenario::sweep::{FailedRun, FailureGroup, SweepOutcome, SweepProgress};
 
 use super::progress::Progress;
 use super::test::experience_line;
-use crate::report::{Printer, };
+use crate::report::Printer;
 
 /// Number of further cases that are listed for one group of failures.
 const SIMILAR_CASES_MAX: usize = 3;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::json;
-use zklab_base::time_text::{format_ms};
 use zklab_base::event::FaultKind;
+use zklab_base::time_text::format_ms;
 use zklab_ensemble::fault::takeover::{FaultImpact, TakeoverOutcome};
 use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
 use zklab_net::traffic::count_noun;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use zklab_base::time_text::{format_duration};
+use zklab_base::time_text::format_duration;
 use zklab_scenario::runner::program;
 use zklab_scenario::{RunRecord, Verdict};
 

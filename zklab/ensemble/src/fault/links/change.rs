@@ -5,7 +5,7 @@
 use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
-use zklab_base::time_text::{format_time_value};
+use zklab_base::time_text::format_time_value;
 use zklab_net::links::link::LinkFaults;
 
 /// Partial update of a link's fault settings. Fields that are `None` stay unchanged.
@@ -263,7 +263,6 @@ pub fn percent(probability: f64) -> String {
     // Two decimal places are enough to reproduce typical input.
     format!("{}%", (probability * 10_000.0).round() / 100.0)
 }
-
 
 /// Formats a bit rate, such as `10mbit`.
 #[must_use]

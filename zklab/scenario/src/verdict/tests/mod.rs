@@ -7,8 +7,8 @@ pub(super) mod run_builder;
 mod sessions;
 
 use serde_json::json;
-use zklab_base::time_text::{format_duration};
 use zkd_proto::prng::Prng;
+use zklab_base::time_text::format_duration;
 use zklab_check::history::{HistoryLine, OpKind, Outcome};
 use zklab_ensemble::observe::stall::LostTime;
 

@@ -92,11 +92,7 @@ pub(in crate::report::run) fn rows(
     });
     row(
         "longest time without a write=longest write pause",
-        &|data, _| {
-            load_cell_text(data, |load| {
-                format_ms(load.longest_gap_ms)
-            })
-        },
+        &|data, _| load_cell_text(data, |load| format_ms(load.longest_gap_ms)),
     );
 
     row("elections with a new leader", &|_, timeline| {

@@ -4,8 +4,8 @@
 use std::path::{Component, Path, PathBuf};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
-use zklab_base::time_text::{format_ms};
 use zklab_base::error::LabError;
+use zklab_base::time_text::format_ms;
 use zklab_scenario::artifacts::coverage::RecoveryCoverage;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 

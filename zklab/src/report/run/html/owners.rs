@@ -1,7 +1,7 @@
 //! Shows who owned the applications' ephemeral znodes and locks: as lanes of the timeline, and as a
 //! table for each path.
 
-use zklab_base::time_text::{format_duration, format_ms, format_exact_offset};
+use zklab_base::time_text::{format_duration, format_exact_offset, format_ms};
 use zklab_net::traffic::count_noun;
 
 use super::canvas::{Canvas, bar};
@@ -165,13 +165,8 @@ fn write_changes(page: &mut Markup, history: &OwnerHistory, timeline: &RunTimeli
             .epochs
             .iter()
             .filter(|epoch| span.contains(&epoch.at_us));
-        let epochs = epochs.map(|epoch| {
-            format!(
-                "{} at {}",
-                epoch.leader,
-                format_exact_offset(epoch.at_us)
-            )
-        });
+        let epochs =
+            epochs.map(|epoch| format!("{} at {}", epoch.leader, format_exact_offset(epoch.at_us)));
         table.cell("", Vec::from_iter(epochs).join(", "));
     }
     table.end();

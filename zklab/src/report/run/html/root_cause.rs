@@ -1,12 +1,12 @@
 //! Renders the root-cause analysis: the findings, one table row per server, and the sequence of
 //! events.
 
-use zklab_base::time_text::{format_exact_offset};
 use crate::analysis::root_cause::{
     NarrativeStep, RootCause, SuspectWrite, TxnPresence, WriteHistoryOnServer,
 };
 use crate::report::markup::Markup;
 use crate::report::page::Table;
+use zklab_base::time_text::format_exact_offset;
 
 /// Maximum number of lines of one kind in a server's row.
 const LINES_MAX: usize = 10;

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use zklab_base::time_text::{format_ms};
+use zklab_base::time_text::format_ms;
 use zklab_net::traffic::count_noun;
 use zklab_scenario::sweep::{FailedRun, SweepOutcome};
 
 use crate::report::markup::Markup;
+use crate::report::page;
 use crate::report::terminal::sweep::EXACT_WAYS;
-use crate::report::{page};
 
 /// The manual's page on known bugs and their fixes.
 const MANUAL_PAGE: &str = "docs/lab/application-bugs.md";

@@ -1,6 +1,6 @@
 //! Tables of the HTML report: steps, expectations, checks, workload and environment.
 
-use zklab_base::time_text::{format_ms, format_exact_offset};
+use zklab_base::time_text::{format_exact_offset, format_ms};
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::CheckStatus;
 use zklab_scenario::artifacts::record::Verdict;
@@ -137,7 +137,11 @@ pub(super) fn write_workload_stats(page: &mut Markup, run_dir: &RunData) {
                 ),
                 (
                     "latency",
-                    format!("median {}, p99 {}", format_ms(load.p50_ms), format_ms(load.p99_ms)),
+                    format!(
+                        "median {}, p99 {}",
+                        format_ms(load.p50_ms),
+                        format_ms(load.p99_ms)
+                    ),
                 ),
                 ("longest write pause", format_ms(load.longest_gap_ms)),
                 (

@@ -1,7 +1,7 @@
 //! The first section of the report: the verdict, its evidence, and how to reproduce it.
 
-use zklab_base::time_text::{format_duration, format_ms, format_exact_offset};
 use zklab_base::event::{LabEvent, LabEventKind, sync_mode_name};
+use zklab_base::time_text::{format_duration, format_exact_offset, format_ms};
 use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::CheckStatus;
@@ -13,10 +13,10 @@ use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness::WitnessEntry;
 use crate::analysis::{rule_text, time_text};
 use crate::report::account::FailureAccount;
+use crate::report::capitalize;
 use crate::report::markup::Markup;
 use crate::report::page::Table;
 use crate::report::terminal::history::format_count;
-use crate::report::{capitalize, };
 
 /// How long before the first witness operation events are listed as possible causes.
 const LOOKBACK_US: u64 = 1_500_000;
@@ -318,11 +318,7 @@ fn write_violation_context(
             format!("active faults: {}", faults.join(", "))
         }
     );
-    labeled_paragraph(
-        page,
-        &format!("At {}", format_exact_offset(last)),
-        &then,
-    );
+    labeled_paragraph(page, &format!("At {}", format_exact_offset(last)), &then);
 
     if !analysis.steps.is_empty() {
         return;

@@ -265,11 +265,7 @@ fn session_lane(
             continue;
         }
         let x = scale.x(record.t_us);
-        let tooltip = format!(
-            "{}: {}",
-            format_exact_offset(record.t_us),
-            incident.text
-        );
+        let tooltip = format!("{}: {}", format_exact_offset(record.t_us), incident.text);
         rectangle(
             page,
             "incident",

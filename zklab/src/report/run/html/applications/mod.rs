@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use zklab_base::time_text::{format_exact_offset};
+use zklab_base::time_text::format_exact_offset;
 use zklab_net::relay::{OTHER_CLIENTS_APP_NAME, TraceRecord};
 use zklab_net::traffic;
 use zklab_net::traffic::experience::apps_with_process_faults;

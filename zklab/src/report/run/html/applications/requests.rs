@@ -1,6 +1,6 @@
 //! Lists the requests of all sessions around each fault, with the command's output between them.
 
-use zklab_base::time_text::{format_exact_offset};
+use zklab_base::time_text::format_exact_offset;
 use zklab_net::relay::{OTHER_CLIENTS_APP_NAME, TraceKind, TraceRecord};
 use zklab_net::traffic::incidents::{Incident, describe_request};
 use zklab_net::traffic::op;

@@ -1,7 +1,7 @@
 //! Draws faults: a labeled bar above the lanes, and a band across the lanes of the affected nodes.
 
-use zklab_base::time_text::{format_exact_offset};
 use zklab_base::event::FaultKind;
+use zklab_base::time_text::format_exact_offset;
 
 use super::super::canvas::{Canvas, TimeScale, bar, text_width};
 use super::lanes;

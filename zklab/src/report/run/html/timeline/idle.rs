@@ -1,7 +1,7 @@
 //! Shortens the time in which nothing happened in a lab that was used by hand, and marks it.
 
-use zklab_base::time_text::{format_exact_offset};
 use zklab_base::event::LabEventKind;
+use zklab_base::time_text::format_exact_offset;
 use zklab_scenario::artifacts::read::RunData;
 
 use super::super::canvas::{Canvas, IDLE_DRAWN_US, bar};

@@ -2,7 +2,7 @@
 //! host stalls in the background.
 
 use zklab_base::time_text::{format_duration, format_exact_offset};
-use zklab_ensemble::account::{length_us};
+use zklab_ensemble::account::length_us;
 
 use super::super::canvas::{Canvas, bar};
 use crate::analysis::timeline::{HostStall, NodeDisplayState, RunTimeline, TimelineLane};

@@ -7,7 +7,7 @@ mod lanes;
 mod marks;
 
 use serde_json::json;
-use zklab_base::time_text::{format_offset};
+use zklab_base::time_text::format_offset;
 use zklab_scenario::artifacts::read::RunData;
 
 use self::faults::FaultRows;
