@@ -1,7 +1,7 @@
 //! Memory use while servers synchronize, write snapshots and restore.
 //!
 //! These tests set the soft limit and compare each process's peak with the memory that a container
-//! with that default would have. `scripts/memory-limits` does the same in real cgroups.
+//! with that default would have. `scripts/checks/memory-limits` does the same in real cgroups.
 
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::net::TcpStream;

@@ -1,5 +1,5 @@
 //! Tests ClickHouse Keeper's extensions against their wire formats. The simulator covers leaders
-//! without them, and `scripts/clickhouse` runs a real ClickHouse.
+//! without them, and `scripts/checks/clickhouse` runs a real ClickHouse.
 
 mod limits;
 mod routing;

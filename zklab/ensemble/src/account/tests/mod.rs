@@ -1,4 +1,4 @@
-//! Tests of the account on constructed events. `scripts/accounts` tests it on real labs.
+//! Tests of the account on constructed events. `scripts/checks/accounts` tests it on real labs.
 
 mod causes;
 mod joins;

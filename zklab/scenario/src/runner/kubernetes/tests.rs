@@ -1,4 +1,4 @@
-//! Tests the decisions that need no cluster. `scripts/kubernetes-chaos` tests runs on a real one.
+//! Tests the decisions that need no cluster. `scripts/checks/kubernetes-chaos` tests runs on a real one.
 
 use std::sync::Arc;
 

@@ -173,7 +173,7 @@ def isolate(lab: str, number: int, curator: Curator) -> dict[Variant, float]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="scripts/lock-safety", description=__doc__)
+    parser = argparse.ArgumentParser(prog="scripts/checks/lock-safety", description=__doc__)
     parser.add_argument("--isolations", type=int, default=100, help="default: 100")
     parser.add_argument("--labs", type=int, default=10, help="ensembles that run at a time; default: 10")
     parser.add_argument("--server", help="as for `zklab up`: a zkd binary, apache or apache:DIR")

@@ -1,4 +1,4 @@
-"""Compares a lab's account with the commands and the observations of scripts/accounts."""
+"""Compares a lab's account with the commands and the observations of scripts/checks/accounts."""
 
 from __future__ import annotations
 

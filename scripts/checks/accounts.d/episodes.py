@@ -1,4 +1,4 @@
-"""The faults that scripts/accounts injects, each with what must follow from it."""
+"""The faults that scripts/checks/accounts injects, each with what must follow from it."""
 
 from __future__ import annotations
 
