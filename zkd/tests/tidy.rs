@@ -34,7 +34,7 @@ const CRATES: [(&str, &str); 15] = [
     ("zkd", "command cli main"),
     (
         "zklab/base",
-        "clock rlimit process_stat tcp_table id event error",
+        "clock rlimit process_stat tcp_table time_text id event error",
     ),
     ("zklab/net", "links probe relay traffic"),
     ("zklab/check", "history *"),
