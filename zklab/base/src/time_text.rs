@@ -3,6 +3,12 @@
 /// Formats a duration in microseconds, such as `0.31 ms`, `2.1 ms`, `61 ms`, `2.04 s` or `12.5 s`.
 #[must_use]
 pub fn format_duration(us: u64) -> String {
+    // Records keep a time to 0.1 ms, and must give the same text.
+    let us = if us < 1_000 {
+        us
+    } else {
+        us.saturating_add(50) / 100 * 100
+    };
     let (step_us, unit_us, unit) = match us {
         ..1_000 => (10, 1e3, "ms"),
         1_000..10_000 => (100, 1e3, "ms"),
@@ -63,11 +69,11 @@ mod tests {
             (994, "0.99 ms"),
             (1_049, "1 ms"),
             (9_949, "9.9 ms"),
-            (10_499, "10 ms"),
-            (999_499, "999 ms"),
+            (10_449, "10 ms"),
+            (999_449, "999 ms"),
             (999_500, "1 s"),
             (2_040_000, "2.04 s"),
-            (9_994_999, "9.99 s"),
+            (9_994_949, "9.99 s"),
             (10_050_000, "10.1 s"),
         ] {
             assert_eq!(format_duration(us), text);

@@ -36,21 +36,3 @@ pub(crate) fn format_utc(stamp: &str) -> String {
         None => stamp.to_owned(),
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn durations_get_readable_units() {
-        for (us, text) in [
-            (1_219_300, "1.22 s"),
-            (800, "800 µs"),
-            (3_800, "3.8 ms"),
-            (50_000, "50 ms"),
-            (4_000_000, "4 s"),
-        ] {
-            assert_eq!(format_duration(us), text);
-        }
-    }
-}

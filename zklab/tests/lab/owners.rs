@@ -77,7 +77,7 @@ fn kill_leader_times_the_takeover_on_every_network() {
 
                 lab.expect(0, &format!("kill {}", names[1]));
                 let text = lab.expect(3, &format!("kill-leader --owner {path} --timeout 1ms"));
-                assert!(text.contains("; waiting up to 1.0 ms"), "{text}");
+                assert!(text.contains("; waiting up to 1 ms"), "{text}");
             });
         }
     });

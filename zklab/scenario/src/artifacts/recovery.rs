@@ -189,6 +189,6 @@ mod tests {
         assert!(describe(&[], false, None).ends_with("; did not converge"));
         let lagging = [(40, 2, 9), (70, 1, 8), (90, 1, 9), (95, 1, 10)];
         assert!(describe(&lagging, true, None).contains("converged 40 ms"));
-        assert!(describe(&[(40, 2, 9), (40, 1, 9)], true, None).contains("converged 0.0 ms"));
+        assert!(describe(&[(40, 2, 9), (40, 1, 9)], true, None).contains("converged 0 ms"));
     }
 }

@@ -6,10 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use zklab_base::clock::ms;
 use zklab_base::error::LabError;
 use zklab_check::Rule;
-use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
+use zklab_ensemble::fault::amount::AmountDistribution;
 
 use super::checks;
 use super::limit_table::{LIMITS, Limit};
@@ -322,10 +321,7 @@ pub fn is_about_owners(text: &str) -> bool {
 
 /// Formats a measured time for a result.
 pub(crate) fn render_measured(us: u64) -> String {
-    match us {
-        ..10_000 => format!("{:.1}ms", ms(us)),
-        _ => Unit::Time.render(ms(us).round_ties_even() as u64 * 1000),
-    }
+    zklab_base::time_text::format_duration(us).replace(' ', "")
 }
 
 #[cfg(test)]

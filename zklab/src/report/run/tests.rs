@@ -96,7 +96,7 @@ fn report_explains_failure_in_order() {
         "zklab run configs/scenarios/isolate-and-pause.toml --seed 8f21d1",
         "<h2>Timeline",
         "Elections and their messages",
-        "n5 became leader of epoch 3 after 1210 ms without quorum",
+        "n5 became leader of epoch 3 after 1.21 s without quorum",
         "<h2>Steps",
         "<h2>Expectations",
         "Consistency checks",
@@ -392,7 +392,7 @@ fn comparison_aligns_first_faults() {
 #[test]
 fn markdown_names_rule_and_evidence() {
     let text = markdown(&[RunData::read(&failing()).unwrap()]);
-    assert!(text.contains("| ❌ Server bug | isolate and pause | 8f21d1 | zkd 0.1.0 | 1213 ms |"));
+    assert!(text.contains("| ❌ Server bug | isolate and pause | 8f21d1 | zkd 0.1.0 | 1.21 s |"));
     assert!(text.contains("**session-fifo** the session had seen"));
     assert!(text.contains("- `op 4635  client 4  at n1  get /load-0000000001/e/5"));
 }

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use zklab_base::error::Exit;
-use zklab_base::time_text::{format_duration, format_ms};
+use zklab_base::time_text::{format_duration, format_ms, format_time_value};
 use zklab_ensemble::fault::heal::HealReport;
 use zklab_ensemble::fault::link_injection::FaultReport;
 use zklab_ensemble::fault::link_settings::{LinkReport, LinksReport};
@@ -215,8 +215,8 @@ fn row(link: &LinkReport) -> Vec<String> {
     vec![
         link.link.clone(),
         state.to_owned(),
-        or_dash(faults.delay_us, format_duration),
-        or_dash(faults.jitter_us, format_duration),
+        or_dash(faults.delay_us, format_time_value),
+        or_dash(faults.jitter_us, format_time_value),
         if faults.loss > 0.0 {
             percent(faults.loss)
         } else {
@@ -260,7 +260,7 @@ mod tests {
             traffic: LinkTraffic::default(),
         };
         let shown = row(&link).join(" ");
-        assert_eq!(shown, "n1>n2 up 20ms 1500µs 1% 10mbit 0 0 0");
+        assert_eq!(shown, "n1>n2 up 20ms 1500us 1% 10mbit 0 0 0");
         assert_eq!(extra_faults(&link).unwrap(), "corrupt 0.25%");
     }
 }

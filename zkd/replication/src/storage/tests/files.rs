@@ -141,7 +141,7 @@ fn large_snapshot_is_fsynced_in_steps_and_can_be_abandoned() {
     let synced = [0; 4].map(|_| {
         writer.write_chunk(&vec![7; 300 << 10]).unwrap();
         writer
-            .fsync_if_unsynced_reaches(snapshot::UNSYNCED_MAX_WHILE_SERVING)
+            .fsync_if_unsynced_reaches(UNSYNCED_MAX_WHILE_SERVING)
             .unwrap()
     });
     assert_eq!(synced, [false, true, false, true]);

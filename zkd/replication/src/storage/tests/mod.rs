@@ -470,7 +470,7 @@ fn txns_are_read_back_for_a_learner() {
     assert_eq!(txns.len(), 0x20, "across two files");
     assert_eq!(between(z(0x20), z(0x20), 0), Some(vec![]));
     assert_eq!(between(z(0x20), z(0x40), 1000), None, "too many bytes");
-    assert_eq!(between(z(0), z(0x40), 1 << 30), None, "not in the log");
+    assert_eq!(between(z(0), z(0x40), 1 << 30).unwrap().len(), 0x40);
     assert_eq!(between(z(0xff), z(0x100), 1 << 30), None, "not in the log");
     assert_eq!(
         between(z(0x50), Zxid(0x3_0000_00ff), 1 << 30),

@@ -7,7 +7,7 @@ use zkd_proto::record::quorum::packet::{self, COMMIT, DIFF, NEWLEADER, PROPOSAL,
 use super::scripted_peer::*;
 use super::*;
 use crate::zab::leader::{Leader, LeaderInput};
-use crate::zab::learner::{Learner, LearnerInput};
+use crate::zab::learner::LearnerInput;
 use crate::zab::{BatchId, Outgoing, Write, wire};
 
 fn commit(leader: &mut Leader, counters: std::ops::RangeInclusive<u32>) {
