@@ -6,5 +6,7 @@ pub(crate) fn test_event(fields: serde_json::Value) -> zklab_base::event::LabEve
     let mut event = serde_json::json!({"v": 1, "seq": 0, "lab": "", "src": "lab"});
     let all = event.as_object_mut().unwrap();
     all.extend(fields.as_object().unwrap().clone());
-    zklab_scenario::artifacts::upgrade::event(event).unwrap()
+    zklab_scenario::artifacts::upgrade::event(event)
+        .unwrap()
+        .unwrap()
 }

@@ -3,10 +3,13 @@
 
 use std::ops::Range;
 
-use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
+use zklab_base::event::{
+    ClientWait, EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role,
+};
 use zklab_ensemble::account::Account;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::Sample;
+use zklab_scenario::artifacts::upgrade::own_account;
 
 use super::elections::{self, Election};
 
@@ -313,6 +316,8 @@ pub struct RunTimeline {
     pub epochs: Vec<EpochStart>,
     /// The host stalls, in time order.
     pub stalls: Vec<HostStall>,
+    /// The waits of the clients, including those that have not ended.
+    pub(crate) waits: Vec<ClientWait>,
     /// One series for each node that ever lagged.
     pub lags: Vec<LagSeries>,
     /// The elections, in time order.
@@ -343,6 +348,7 @@ impl RunTimeline {
         let begin_us = first.map_or(0, |event| event.t_us);
         let account = match &run_dir.run.account {
             Some(account) if is_live => account.clone(),
+            Some(account) if own_account(&run_dir.run).is_some() => account.clone(),
             _ => run_dir.replay().account(0..end_us),
         };
 
@@ -359,6 +365,7 @@ impl RunTimeline {
             faults,
             epochs: epochs(&account, begin_us),
             stalls: stalls(&run_dir.events),
+            waits: waits(&run_dir.events, &account),
             lags: lags(&run_dir.samples),
             elections,
             account,
@@ -542,6 +549,11 @@ fn stalls(events: &[LabEvent]) -> Vec<HostStall> {
         _ => None,
     };
     events.iter().filter_map(stall).collect()
+}
+
+fn waits(events: &[LabEvent], account: &Account) -> Vec<ClientWait> {
+    let ended = events.iter().filter_map(ClientWait::of_event);
+    ended.chain(account.pending_waits.clone()).collect()
 }
 
 fn lags(samples: &[Sample]) -> Vec<LagSeries> {

@@ -356,19 +356,13 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
         K::LabStarted { settings, .. } => settings.join(" "),
         K::LinksCut { links } if links.is_empty() => "no link is cut".to_owned(),
         K::LinksCut { links } => links.join(" "),
-        K::WritePause { took_us } => format_duration(*took_us),
-        K::WritesUnmeasured { why } => why.clone(),
+        K::WritePause { took_us } | K::ClientWaited { took_us } => format_duration(*took_us),
+        K::WaitsUnmeasured { why } => why.clone(),
         K::ServerWarning { text, .. } => text.clone(),
-        K::LinksUnobserved => "the lab was started with --no-wire".to_owned(),
-        K::LinkSilent {
-            leader, silent_us, ..
-        } => {
-            format!(
-                "no contact with {leader} for {}",
-                format_duration(*silent_us)
-            )
-        }
-        K::LinkContact { leader } => format!("in contact with {leader} again"),
+        K::LinkSilent { leader, silent_us } => format!(
+            "{leader} has had no contact with a majority for {}",
+            format_duration(*silent_us)
+        ),
         K::NodeSuspended | K::NodeContinued => "by a signal that the lab did not send".to_owned(),
         K::NodeRemoving { has_failed: false } => "the removal has started".to_owned(),
         K::NodeRemoving { has_failed: true } => "the removal has failed".to_owned(),

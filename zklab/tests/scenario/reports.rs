@@ -174,7 +174,7 @@ fn running_lab_has_a_report() {
         &text,
         &[
             "leads epoch 4",
-            "no quorum for ",
+            " without a quorum",
             "caught up in ",
             ", not healed",
         ],

@@ -12,6 +12,7 @@ pub mod fault_kind;
 pub mod fault_outcome;
 mod names;
 pub mod owner;
+mod wait;
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::event::{PeerEvent, ServerState, SyncMode};
@@ -21,6 +22,7 @@ use self::election::ElectionRecord;
 pub use self::fault_kind::FaultKind;
 use self::fault_outcome::FaultOutcome;
 use self::owner::OwnerChange;
+pub use self::wait::ClientWait;
 use crate::id::{NodeId, VotingRole};
 
 /// Origin of an event.
@@ -506,10 +508,16 @@ pub enum LabEventKind {
         /// Length of the pause.
         took_us: u64,
     },
-    /// The lab cannot see whether the writes of the user's clients wait.
+    /// The longest of the waits of a server's clients that have just ended.
+    #[serde(rename = "client.wait")]
+    ClientWaited {
+        /// Length of the wait.
+        took_us: u64,
+    },
+    /// The lab cannot measure the waits of some clients.
     #[serde(rename = "client.unmeasured")]
-    WritesUnmeasured {
-        /// What hides the writes.
+    WaitsUnmeasured {
+        /// Which waits are unknown, and why.
         why: String,
     },
     /// There is no quorum, and this is the warning that the servers have logged most often
@@ -521,26 +529,13 @@ pub enum LabEventKind {
         /// The first such warning. The others can have other numbers.
         text: String,
     },
-    /// The lab cannot see whether a link between two servers is silent.
-    #[serde(rename = "link.unobserved")]
-    LinksUnobserved,
-    /// A follower and its leader have missed two heartbeats, although no fault separates them.
+    /// The servers have given up on their leader, although no fault separated them.
     #[serde(rename = "link.silent")]
     LinkSilent {
-        /// The follower's leader.
+        /// The leader.
         leader: NodeId,
-        /// Time since their last contact.
+        /// Time since the leader last exchanged data with a majority.
         silent_us: u64,
-        /// Whether the heartbeats can still be in flight, behind a delay that the servers tolerate.
-        /// If the silence outlasts that delay, a second event follows.
-        #[serde(default)]
-        is_delayed: bool,
-    },
-    /// A silent follower and its leader exchange messages again.
-    #[serde(rename = "link.contact")]
-    LinkContact {
-        /// The follower's leader.
-        leader: NodeId,
     },
     /// A signal that the lab did not send has suspended the server's process.
     #[serde(rename = "node.suspended")]

@@ -6,38 +6,30 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::fault_kind::FaultGroup;
-use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
+use zklab_base::event::{ClientWait, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
-use zklab_base::time_text::format_duration;
 
+use super::active::{ActiveId, ActiveStep, ActiveSteps};
 use super::catch_ups::CatchUpTracker;
-use super::causes::{Cause, CauseId, Causes};
 use super::election_recorder::ElectionRecorder;
 use super::elections::{ElectionFacts, is_transfer};
 use super::joins::JoinTracker;
 use super::state::{EnsembleState, parse_link};
 use super::steps::StepList;
+use super::waits::WaitLog;
 use super::{Account, Election, Outage, QuotedWarning, are_simultaneous, length_us};
 use crate::node::process::ExitReason;
 
-const UNRECORDED_LINKS_NOTE: &str =
-    "the state of the links was not recorded, so times around a partition may be inexact";
-
-const UNSEEN_SILENCE_NOTE: &str = "the packets were not observed, so an outage behind a link fault \
-                                   is found only if a server gives up, and may have been shorter";
-
-const UNSEEN_WAITS_NOTE: &str = "your own clients may have waited longer: the lab does not see them \
-                                 wait for a connection, a follower or a quorum";
+const UNRECORDED_NOTE: &str = "the clients' waits and the state of the links were not recorded, so \
+                               times around a partition may be inexact";
 
 /// Time by which the followers can report a leader's exit before the lab does, in microseconds.
 const EXIT_DELAY_MAX_US: u64 = 500_000;
 
-/// The step of a server that has left its role, although nothing has certainly made it do so.
+/// The step of a server that has left its role by itself.
 #[derive(Clone, Copy, Debug)]
 struct Dropout {
     step: usize,
-    node: NodeId,
     leader: Option<NodeId>,
 }
 
@@ -49,34 +41,29 @@ pub struct AccountBuilder {
     state: EnsembleState,
     catch_ups: CatchUpTracker,
     joins: JoinTracker,
-    causes: Causes,
+    active: ActiveSteps,
     list: StepList,
     settings: Option<Vec<String>>,
     /// Whether a quorum has ever formed. The account starts then.
     has_started: bool,
     first_leader: Option<Election>,
-    /// The step of the last outage, or of the last start or heal without which it could not end.
-    recovery_step: Option<usize>,
     election_step: Option<usize>,
     last_dropout: Option<Dropout>,
-    last_fault_step: Option<usize>,
-    /// When the leader was last in contact with its quorum, if it is not now, and the likely step.
-    lost_contact: Option<(u64, Option<usize>)>,
+    /// When the leader last exchanged data with a majority, if the servers have given up on it.
+    last_contact_us: Option<u64>,
     /// The servers whose current process has received an injected disk error.
     disk_errors: BTreeSet<NodeId>,
     healed_us: Option<u64>,
     caught_up_us: Option<u64>,
     application_events: Vec<LabEvent>,
     has_owners: bool,
-    /// Whether an event has come from the packets between the servers.
-    sees_packets: bool,
-    has_unobserved_links: bool,
-    /// Whether a link may have been silent without the lab seeing it.
-    has_unseen_silence: bool,
-    /// Whether the lab's own clients wrote throughout, so that no write pause can be missing.
+    waits: WaitLog,
+    /// The write pause that has not ended.
+    open_pause_us: Option<Range<u64>>,
+    /// Whether the lab's own clients wrote throughout.
     has_workload: bool,
-    /// Says why the lab cannot even see the proposals that wait for their commit.
-    hidden_writes_note: Option<String>,
+    /// The sentences that say whose waits were not measured.
+    unmeasured_notes: BTreeSet<String>,
 }
 
 impl AccountBuilder {
@@ -125,7 +112,6 @@ impl AccountBuilder {
         let t_us = event.t_us;
         (self.recorder).observe(t_us, event.node, event.src, &event.kind);
         self.keep_for_applications(event);
-        self.sees_packets |= event.src == EventSource::Wire;
 
         let was_running = event.node.is_some_and(|node| self.state.is_running(node));
         let was_serving = (event.node).is_some_and(|node| self.state.claims_to_serve(node));
@@ -137,15 +123,14 @@ impl AccountBuilder {
         let mut leaving_step = None;
         match &event.kind {
             LabEventKind::LabStarted { settings, .. } => self.settings = Some(settings.clone()),
-            LabEventKind::LinksUnobserved => self.has_unobserved_links = true,
             LabEventKind::EpochBumped { from, to } => self.on_new_epoch(t_us, *from, *to),
             LabEventKind::WritePause { took_us } => {
-                (self.list).add_write_pause(t_us.saturating_sub(*took_us)..t_us);
+                (self.waits).add_write_pause(t_us.saturating_sub(*took_us)..t_us);
             }
-            LabEventKind::WritesUnmeasured { why } => {
-                self.hidden_writes_note = Some(format!(
-                    "writes were not measured, apart from those of the lab's own clients: {why}"
-                ));
+            _ if let Some(wait) = ClientWait::of_event(event) => self.waits.add_wait(wait),
+            LabEventKind::WaitsUnmeasured { why } => _ = self.unmeasured_notes.insert(why.clone()),
+            LabEventKind::LinkSilent { silent_us, .. } => {
+                self.last_contact_us = Some(t_us.saturating_sub(*silent_us));
             }
             LabEventKind::ServerWarning { nodes, text } => {
                 if let Some(outage) = self.list.open_outage() {
@@ -163,6 +148,7 @@ impl AccountBuilder {
         if has_changed || has_progressed || is_step {
             self.update(event, leaving_step);
         }
+        self.back_date_outage();
 
         let step = event.node.and_then(|node| self.step_of_return(node));
         (self.joins).observe(event, &self.state, step, &mut self.list.steps);
@@ -170,7 +156,7 @@ impl AccountBuilder {
 
     /// Returns the step after which a server has to join a leader.
     fn step_of_return(&self, node: NodeId) -> Option<usize> {
-        let of_outage = self.list.step_of_open_outage().and(self.recovery_step);
+        let of_outage = self.list.step_of_open_outage();
         let of_catch_up = self.catch_ups.pending_step(node);
         of_outage.or(of_catch_up).or(self.list.last_open())
     }
@@ -204,12 +190,11 @@ impl AccountBuilder {
             (LabEventKind::FaultOn(fault), _) => self.on_fault_injected(t_us, fault),
             (LabEventKind::FaultOff(fault), _) => self.on_fault_healed(t_us, fault),
             (LabEventKind::FaultFlipped { id, on }, _) => {
-                let cause = self.causes.active(&CauseId::Fault(id.clone()))?;
-                let step = cause.step;
+                let active = self.active.get(&ActiveId::Fault(id.clone()))?;
                 if *on {
-                    cause.from_us = t_us;
+                    active.from_us = t_us;
                 } else {
-                    self.on_heal(t_us, Some(step));
+                    self.on_heal(t_us);
                 }
             }
             (
@@ -228,14 +213,14 @@ impl AccountBuilder {
                 let step = self.begin_removal(t_us, node);
                 if *has_failed {
                     self.list.steps[step].what.push_str(", which failed");
-                    self.causes.end(&CauseId::Removal(node));
+                    self.active.end(&ActiveId::Removal(node));
                     self.catch_ups.on_dropout(node, step);
                 }
             }
             (LabEventKind::NodeRemoved { .. }, Some(node)) => {
                 self.begin_removal(t_us, node);
-                for id in [CauseId::Removal, CauseId::Signal, CauseId::Exit] {
-                    self.causes.end(&id(node));
+                for id in [ActiveId::Removal, ActiveId::Signal, ActiveId::Exit] {
+                    self.active.end(&id(node));
                 }
             }
             (_, Some(node)) if self.state.is_removed(node) => {}
@@ -252,7 +237,7 @@ impl AccountBuilder {
                 Some(node),
             ) => {
                 self.end_suspension(node);
-                if !expected || was_running && self.causes.ending(node).is_none() {
+                if !expected || was_running && self.active.ending(node).is_none() {
                     self.on_exit(
                         t_us,
                         node,
@@ -272,12 +257,11 @@ impl AccountBuilder {
 
     fn on_fault_injected(&mut self, t_us: u64, fault: &FaultDetails) {
         // A fault's event is repeated whenever the fault changes.
-        let id = CauseId::Fault(fault.id.clone());
-        if let Some(cause) = self.causes.active(&id) {
-            let step = cause.step;
-            let earlier = std::mem::replace(&mut cause.links, fault.links.clone());
+        let id = ActiveId::Fault(fault.id.clone());
+        if let Some(active) = self.active.get(&id) {
+            let earlier = std::mem::replace(&mut active.links, fault.links.clone());
             if fault.links.len() < earlier.len() {
-                self.on_heal(t_us, can_prevent_election(fault).then_some(step));
+                self.on_heal(t_us);
             }
             return;
         }
@@ -285,31 +269,23 @@ impl AccountBuilder {
         let step = self.list.add(t_us, describe_fault(fault));
         self.list.steps[step].fault = Some(fault.id.clone());
         self.list.steps[step].is_active = true;
-        self.last_fault_step = Some(step);
-        self.causes.insert(id, Cause::of_fault(fault, step, t_us));
-
-        let degrades_links = fault.what == FaultKind::Link && super::may_delay_replication(fault);
-        self.has_unseen_silence |= degrades_links && self.has_unobserved_links;
-
-        let hits_only_apps = fault.what.is_of_process() && fault.nodes.is_empty();
-        if hits_only_apps || fault.what.group() == FaultGroup::Clock {
-            self.list.end_reach(step, 0);
-        }
+        self.active
+            .insert(id, ActiveStep::of_fault(fault, step, t_us));
     }
 
     fn on_fault_healed(&mut self, t_us: u64, fault: &FaultDetails) {
-        let Some(step) = self.causes.end(&CauseId::Fault(fault.id.clone())) else {
+        let Some(step) = self.active.end(&ActiveId::Fault(fault.id.clone())) else {
             return;
         };
         let record = &mut self.list.steps[step];
         record.is_active = false;
         if fault.what.ends_processes() && !fault.nodes.is_empty() {
-            self.list.end_reach(step, t_us);
+            record.restarted_us = Some(t_us);
             return;
         }
 
         record.healed_us = Some(t_us).filter(|us| *us > record.at_us);
-        self.on_heal(t_us, can_prevent_election(fault).then_some(step));
+        self.on_heal(t_us);
 
         if super::may_delay_replication(fault) {
             let delayed = self.nodes_delayed_by(&fault.nodes, &fault.links);
@@ -338,8 +314,8 @@ impl AccountBuilder {
         let step = self.list.add(t_us, what);
         self.list.steps[step].is_active = true;
 
-        let cause = Cause::on_node(FaultKind::Pause, node, step, t_us);
-        self.causes.insert(CauseId::Signal(node), cause);
+        let active = ActiveStep::on_node(FaultKind::Pause, node, step, t_us);
+        self.active.insert(ActiveId::Signal(node), active);
     }
 
     fn on_continued(&mut self, t_us: u64, node: NodeId) {
@@ -350,42 +326,39 @@ impl AccountBuilder {
             }
             None => (self.list).add(t_us, format!("{node} was resumed from outside the lab")),
         };
-        self.on_heal(t_us, Some(step));
+        self.on_heal(t_us);
 
         let delayed = self.nodes_delayed_by(&[node], &[]);
         self.catch_ups.on_heal(t_us, &delayed, step);
     }
 
     fn end_suspension(&mut self, node: NodeId) -> Option<usize> {
-        let step = self.causes.end(&CauseId::Signal(node))?;
+        let step = self.active.end(&ActiveId::Signal(node))?;
         self.list.steps[step].is_active = false;
         Some(step)
     }
 
     /// Returns the step of a node's removal, and adds it unless the removal has begun.
     fn begin_removal(&mut self, t_us: u64, node: NodeId) -> usize {
-        let id = CauseId::Removal(node);
-        if let Some(cause) = self.causes.active(&id) {
-            return cause.step;
+        let id = ActiveId::Removal(node);
+        if let Some(active) = self.active.get(&id) {
+            return active.step;
         }
 
         let step = self.list.add(t_us, format!("remove {node}"));
-        (self.causes).insert(id, Cause::on_node(FaultKind::Stop, node, step, t_us));
+        (self.active).insert(id, ActiveStep::on_node(FaultKind::Stop, node, step, t_us));
         step
     }
 
     fn on_start(&mut self, t_us: u64, node: NodeId) {
         self.disk_errors.remove(&node);
-        if let Some(step) = self.causes.end(&CauseId::Exit(node)) {
-            self.list.end_reach(step, t_us);
-        }
+        self.active.end(&ActiveId::Exit(node));
 
-        let step = match self.causes.ending(node) {
-            Some(cause) if cause.kind == FaultKind::Restart => cause.step,
-            _ => self.list.add_harmless(t_us, format!("start {node}")),
+        let step = match self.active.ending(node) {
+            Some(active) if active.kind == FaultKind::Restart => active.step,
+            _ => self.list.add(t_us, format!("start {node}")),
         };
-        let is_needed = self.state.is_voter(node) && !self.state.can_elect_without(node);
-        self.on_heal(t_us, is_needed.then_some(step));
+        self.on_heal(t_us);
         self.catch_ups.on_start(node, step);
     }
 
@@ -409,7 +382,6 @@ impl AccountBuilder {
         });
         let step = match noticed {
             Some(Dropout { step, .. }) => {
-                self.list.parents.remove(&step);
                 self.list.steps[step].what = what;
                 for outage in &mut self.list.steps[step].outages {
                     outage.from_us = outage.noticed_us.unwrap_or(outage.from_us);
@@ -420,95 +392,67 @@ impl AccountBuilder {
         };
 
         self.list.steps[step].is_crash = is_crash;
-        let cause = Cause::on_node(FaultKind::Kill, node, step, t_us);
-        self.causes.insert(CauseId::Exit(node), cause);
+        let active = ActiveStep::on_node(FaultKind::Kill, node, step, t_us);
+        self.active.insert(ActiveId::Exit(node), active);
     }
 
-    /// Adds a step for an application's exit. The lab cannot tell its cause, only its order.
     fn on_app_exit(&mut self, t_us: u64, app: &str, how: ExitReason) {
-        let mut what = format!("application {app} exited ({how})");
-        if let Some(fault) = self.last_fault_step.map(|step| &self.list.steps[step]) {
-            let delay = format_duration(t_us.saturating_sub(fault.at_us));
-            what += &format!(", {delay} after {}", fault.what);
-        }
-
-        let step = self.list.add_harmless(t_us, what);
+        let step = (self.list).add(t_us, format!("application {app} exited ({how})"));
         self.list.steps[step].exited_app = Some(app.to_owned());
     }
 
-    /// Records a start or a heal. `recovery_step` is its step if an election can have needed it.
-    fn on_heal(&mut self, t_us: u64, recovery_step: Option<usize>) {
+    /// Records a start or a heal.
+    fn on_heal(&mut self, t_us: u64) {
         self.healed_us = Some(t_us);
         self.caught_up_us = None;
-
         if let Some(outage) = self.list.open_outage() {
             outage.healed_us = Some(t_us);
-            self.recovery_step = recovery_step.or(self.recovery_step);
         }
     }
 
-    /// Handles a server's report that it has left its role. Returns the step that explains it.
+    /// Handles a server's report that it has left its role, and returns the step of that.
     fn on_role_left(&mut self, node: NodeId, event: &LabEvent) -> usize {
         if let Some(outage) = self.list.open_outage() {
             outage.noticed_us.get_or_insert(event.t_us);
         }
-        if let Some(cause) = self.causes.ending(node) {
-            return cause.step;
+        if let Some(active) = self.active.ending(node) {
+            return active.step;
         }
 
-        let step = match self.certain_step(node) {
-            Some(step) => step,
-            None => self.add_dropout(node, event),
-        };
+        let step = (self.known_step(node)).unwrap_or_else(|| self.add_dropout(node, event));
         self.catch_ups.on_dropout(node, step);
         step
     }
 
-    /// Returns the step that has certainly made a server leave its role, if there is one.
-    fn certain_step(&mut self, node: NodeId) -> Option<usize> {
-        if self.list.open_outage().is_some() {
-            return self.recovery_step;
-        }
+    /// Returns the step after which a server could not keep its role, if there is one.
+    fn known_step(&self, node: NodeId) -> Option<usize> {
+        // A poll can show that a server has left its epoch only after the next one has begun.
+        let is_late = self.state.has_left_earlier_epoch(node);
+        let of_election = self.election_step.filter(|_| is_late);
 
         let obstacle = self.state.obstacle(node);
-        let leader = self.state.leader();
-        let keeping_away = obstacle.and_then(|obstacle| self.causes.of_obstacle(node, obstacle));
-        let hitting = self.causes.hitting(node, leader);
-        let hitting = hitting.filter(|cause| cause.kind.is_of_process());
+        let keeping_away = obstacle.and_then(|obstacle| self.active.of_obstacle(node, obstacle));
+        let ending_leader = (self.state.leader()).and_then(|leader| self.active.ending(leader));
+        let of_fault = keeping_away.or(ending_leader).map(|active| active.step);
 
-        let step = keeping_away.or(hitting).map(|cause| cause.step);
-        step.or(self
-            .catch_ups
-            .pending_step(node)
-            .filter(|_| leader != Some(node)))
+        self.list.step_of_open_outage().or(of_fault).or(of_election)
     }
 
-    /// Returns the step for a server that has left its role by itself. A fault that has hit the
-    /// server takes over the findings of that step.
+    /// Returns the step of a server that has left its role by itself.
     fn add_dropout(&mut self, node: NodeId, event: &LabEvent) -> usize {
-        let leader = self.state.leader();
+        let t_us = event.t_us;
         if is_transfer(&event.kind) {
-            return match self.causes.on_disk_of(node) {
-                Some(cause) => cause.step,
-                None => (self.list).add(event.t_us, format!("{node} transferred its leadership")),
-            };
+            return (self.list).add(t_us, format!("{node} transferred its leadership"));
         }
 
-        // A poll can show that a server has left its epoch only after the next one has begun.
-        let parent = self.causes.hitting(node, leader).map(|cause| cause.step);
-        if let Some(step) = self.election_step
-            && parent.is_none()
-            && self.state.has_left_earlier_epoch(node)
-        {
-            return step;
-        }
-
-        // The servers of one leader leave one after another.
+        // The followers of one leader notice its failure together.
+        let leader = self.state.leader();
         if let Some(last) = self.last_dropout
             && last.leader == leader
-            && !self.state.claims_to_serve(last.node)
-            && self.list.parents.get(&last.step).copied() == parent
+            && are_simultaneous(self.list.steps[last.step].at_us, t_us)
         {
+            let what = &mut self.list.steps[last.step].what;
+            *what = what.replacen(" stopped serving", &format!(" {node} stopped serving"), 1);
             return last.step;
         }
 
@@ -518,11 +462,8 @@ impl AccountBuilder {
             }
             _ => String::new(),
         };
-        let step = (self.list).add(event.t_us, format!("{node} stopped serving{why}"));
-        self.list
-            .parents
-            .extend(parent.map(|parent| (step, parent)));
-        self.last_dropout = Some(Dropout { step, node, leader });
+        let step = self.list.add(t_us, format!("{node} stopped serving{why}"));
+        self.last_dropout = Some(Dropout { step, leader });
         step
     }
 
@@ -538,7 +479,7 @@ impl AccountBuilder {
         let is_recovering = outage.is_some_and(|outage| {
             outage.to_us.is_none_or(|us| us >= at_us) || self.catch_ups.has_pending()
         });
-        let step = match self.recovery_step.filter(|_| is_recovering) {
+        let step = match self.list.step_of_last_outage().filter(|_| is_recovering) {
             Some(step) => step,
             None => {
                 let previous = self.elections.leader_before(epoch);
@@ -549,10 +490,10 @@ impl AccountBuilder {
         self.list.steps[step].elections.push(election);
     }
 
-    /// Returns the step that has hit a leader, or else adds one with this description.
+    /// Returns the step that stops a leader, or else adds one with this description.
     fn step_of_leader(&mut self, at_us: u64, leader: Option<NodeId>, what: &str) -> usize {
-        match leader.and_then(|leader| self.causes.hitting(leader, None)) {
-            Some(cause) => cause.step,
+        match leader.and_then(|leader| self.active.ending(leader)) {
+            Some(active) => active.step,
             None => self.list.add(at_us, what.to_owned()),
         }
     }
@@ -565,35 +506,32 @@ impl AccountBuilder {
         }
 
         let has_quorum = self.update_outage(event, leaving_step);
-        self.prefer_fault_of_leader();
 
         let last_step = self.list.last_open();
         let step_of = |node, obstacle| {
-            let cause = self.causes.of_obstacle(node, obstacle);
-            cause.map(|cause| cause.step)
+            let active = self.active.of_obstacle(node, obstacle);
+            active.map(|active| active.step)
         };
         let steps = &mut self.list.steps;
         (self.catch_ups).update(event, &self.state, has_quorum, step_of, last_step, steps);
 
         if has_quorum && !self.catch_ups.has_pending() {
-            self.settle(event.t_us);
+            self.settle();
         } else {
             self.caught_up_us = (self.caught_up_us).filter(|_| self.healed_us < Some(event.t_us));
         }
     }
 
     /// Handles a state in which there is a quorum, and all reachable servers have caught up.
-    fn settle(&mut self, t_us: u64) {
+    fn settle(&mut self) {
         let outage_end_us = self.list.last_outage().and_then(|outage| outage.to_us);
         let settled_us = (self.catch_ups.last_end_us)
             .max(outage_end_us)
             .max(self.healed_us);
         self.caught_up_us = self.caught_up_us.or(self.healed_us.and(settled_us));
 
-        self.causes.forget_ended();
-        self.list
-            .settle(t_us, |step| self.causes.of_step(step).is_some());
-        if self.causes.is_empty() && !self.catch_ups.has_absent_nodes() {
+        self.last_contact_us = None;
+        if self.active.since_us().is_none() && !self.catch_ups.has_absent_nodes() {
             self.list.end_incident(settled_us);
             self.last_dropout = None;
         }
@@ -601,112 +539,44 @@ impl AccountBuilder {
 
     /// Begins or ends an outage. Returns true if there is none now.
     fn update_outage(&mut self, event: &LabEvent, leaving_step: Option<usize>) -> bool {
-        let is_connected = self.state.has_quorum();
-        if is_connected {
-            // The followers that leave one by one do not move the last contact into the past.
-            let known_us = self.lost_contact.map_or(0, |(since_us, _)| since_us);
-            let found = self.find_lost_contact();
-            self.lost_contact = found.map(|(since_us, step)| (since_us.max(known_us), step));
-        }
-
-        let is_open = self.list.open_outage().is_some();
-        let last_end_us = self.list.last_outage().and_then(|outage| outage.to_us);
-
-        // Heartbeats that are in flight are no loss of contact, unless a server gives up on them.
-        let lost_contact = (self.lost_contact).filter(|_| !self.state.has_delayed_follower());
-
-        // After a heal, the servers may turn out never to have been in contact again.
-        let continues = lost_contact.is_some_and(|(since_us, _)| Some(since_us) < last_end_us);
-        let is_silent = lost_contact.is_some_and(|(_, step)| step.is_some() || is_open);
-        let has_quorum = is_connected && !is_silent && !continues;
-
+        let has_quorum = self.state.has_quorum();
         match self.list.open_outage() {
             Some(outage) if has_quorum => {
                 outage.to_us = Some(event.t_us.max(outage.from_us));
-                self.catch_ups.on_quorum(self.recovery_step);
+                self.catch_ups.on_quorum(self.list.step_of_last_outage());
             }
-            None if continues => {
-                self.list.reopen_last_outage();
-                self.caught_up_us = None;
+            None if !has_quorum => {
+                let step = leaving_step.unwrap_or_else(|| self.step_of_absence(event));
+                let outage = Outage {
+                    from_us: event.t_us,
+                    noticed_us: leaving_step.map(|_| event.t_us),
+                    healed_us: None,
+                    to_us: None,
+                    warning: None,
+                };
+                self.list.add_outage(step, outage);
             }
-            None if !has_quorum => self.begin_outage(event, leaving_step),
             _ => {}
         }
         has_quorum
     }
 
-    /// Moves the open outage to the leader's fault, if that is simultaneous with the fault that has
-    /// begun the outage. A command such as `stop all` signals its servers one after another.
-    fn prefer_fault_of_leader(&mut self) {
-        let first = self.list.step_of_open_outage();
-        let first = first.and_then(|step| self.causes.of_step(step));
-        let of_leader = (self.state.leader()).and_then(|leader| self.causes.hitting(leader, None));
+    /// Lets an outage that the servers have begun by giving up count from their last contact.
+    fn back_date_outage(&mut self) {
+        let has_given_up = (self.list.open_outage())
+            .is_some_and(|outage| outage.noticed_us == Some(outage.from_us));
+        let Some(contact_us) = self.last_contact_us.take_if(|_| has_given_up) else {
+            return;
+        };
 
-        if let Some((first, of_leader)) = first.zip(of_leader)
-            && first.step != of_leader.step
-            && first.kind == of_leader.kind
-            && first.kind.is_of_process()
-            && are_simultaneous(first.from_us, of_leader.from_us)
-        {
-            self.recovery_step = Some(of_leader.step);
-            self.list.move_last_outage(of_leader.step);
+        // The last heartbeat precedes a fault, and says nothing about the time in between.
+        let later_heal_us = self.healed_us.filter(|us| *us > contact_us);
+        let fault_us = self.active.since_us().filter(|_| later_heal_us.is_none());
+        (self.list).back_date_open_outage(contact_us.max(fault_us.unwrap_or(0)));
+
+        if let Some(outage) = self.list.open_outage() {
+            outage.healed_us = self.healed_us.filter(|us| *us > outage.from_us);
         }
-    }
-
-    /// Returns since when the leader has been without contact to its quorum, and the likely step.
-    fn find_lost_contact(&self) -> Option<(u64, Option<usize>)> {
-        let since_us = self.state.contact_lost_us()?;
-        let Some(silencing) = self.causes.of_silence(&self.state) else {
-            return Some((since_us, None));
-        };
-
-        // The leader may have needed the silent followers only since a later fault.
-        let absent = self.causes.of_absent_voters(&self.state);
-        let later = absent.filter(|cause| cause.from_us > silencing.from_us);
-        let cause = later.unwrap_or(silencing);
-
-        // The last heartbeat can precede the fault.
-        Some((since_us.max(cause.from_us), Some(cause.step)))
-    }
-
-    fn begin_outage(&mut self, event: &LabEvent, leaving_step: Option<usize>) {
-        let t_us = event.t_us;
-        let (contact_us, silent_step) = self.lost_contact.unzip();
-        let contact_us = contact_us.or_else(|| self.find_reported_contact(event, leaving_step?));
-        let step = match silent_step.flatten().or(leaving_step) {
-            Some(step) => step,
-            None => self.step_of_absence(event),
-        };
-
-        let earliest_us = self.list.last_outage().and_then(|outage| outage.to_us);
-        let from_us = contact_us.map_or(t_us, |us| us.max(earliest_us.unwrap_or(0)).min(t_us));
-        self.list.add_outage(
-            step,
-            Outage {
-                from_us,
-                noticed_us: leaving_step.map(|_| t_us),
-                healed_us: self.healed_us.filter(|us| *us > from_us),
-                to_us: None,
-                warning: None,
-            },
-        );
-        self.recovery_step = Some(step);
-    }
-
-    /// Returns the last contact according to the server that has left its role in `step`, if a
-    /// link fault has hit that server and the lab cannot see the packets.
-    fn find_reported_contact(&mut self, event: &LabEvent, step: usize) -> Option<u64> {
-        let fault_step = *self.list.parents.get(&step)?;
-        let cause = self.causes.of_step(fault_step)?;
-        if cause.kind != FaultKind::Link || self.sees_packets {
-            return None;
-        }
-
-        let Some(silent_us) = reported_silence_us(&event.kind) else {
-            self.has_unseen_silence = true;
-            return Some(cause.from_us);
-        };
-        Some(event.t_us.saturating_sub(silent_us).max(cause.from_us))
     }
 
     /// Returns the step of an outage that the lab has seen before the servers did.
@@ -719,8 +589,8 @@ impl AccountBuilder {
                 | LabEventKind::NodeSuspended
                 | LabEventKind::NodeExited { .. }
         );
-        match self.causes.of_absent_voters(&self.state) {
-            Some(cause) if is_obstacle => cause.step,
+        match self.active.of_absent_voters(&self.state) {
+            Some(active) if is_obstacle => active.step,
             _ => self.step_of_leader(
                 event.t_us,
                 self.state.leader(),
@@ -736,19 +606,19 @@ impl AccountBuilder {
         if is_open {
             self.set_open_write_pause(Some(pause));
         } else {
-            self.list.add_write_pause(pause);
+            self.waits.add_write_pause(pause);
         }
     }
 
     /// Sets the write pause that has not ended, as far as it has been observed.
     pub(crate) fn set_open_write_pause(&mut self, pause: Option<Range<u64>>) {
-        self.list.open_pause_us = pause;
+        self.open_pause_us = pause;
     }
 
     /// Returns the account of a period. What had ended before the period is left out.
     pub fn account(&self, period: Range<u64>) -> Account {
         let explain = |election: &mut Election| self.elections.explain(election, &self.recorder);
-        let (incidents, quiet_pause_us) = self.list.incidents_since(period.start, |index, step| {
+        let incidents = self.list.incidents_since(period.start, |index, step| {
             step.catch_ups.extend(self.catch_ups.pending_of_step(index));
             step.elections.iter_mut().for_each(explain);
         });
@@ -759,7 +629,18 @@ impl AccountBuilder {
         let mut first_leader = first_leader.or(self.first_leader.as_ref()).cloned();
         first_leader.iter_mut().for_each(explain);
 
+        let ended_pause_us = self.waits.longest_write_pause_since(period.start);
+        let pauses_us = ended_pause_us.into_iter().chain(self.open_pause_us.clone());
+        let longest_pause_us = pauses_us.max_by_key(length_us);
+
+        let is_recorded = self.settings.is_some();
         let mut account = Account {
+            v: Account::VERSION,
+            has_waits: is_recorded && self.unmeasured_notes.is_empty(),
+            has_workload: self.has_workload,
+            is_write_pending: longest_pause_us.is_some() && longest_pause_us == self.open_pause_us,
+            longest_write_pause_us: longest_pause_us,
+            notes: self.unmeasured_notes.iter().cloned().collect(),
             settings: self.settings.clone(),
             first_leader,
             incidents,
@@ -769,33 +650,15 @@ impl AccountBuilder {
             ..Account::default()
         };
 
-        let pauses = account.steps().flat_map(|step| &step.write_pause_us);
-        let longest = pauses
-            .chain(&quiet_pause_us)
-            .max_by_key(|pause| length_us(pause));
-        let longest = longest.cloned();
-        account.is_write_pending = self.list.is_open(longest.as_ref());
-        account.longest_write_pause_us = longest;
+        account.set_waits(self.waits.waits_since(period.start));
 
         let last = account.elections().pop();
         let record = last.and_then(|last| self.recorder.record_near(last.at_us, last.epoch));
         account.last_election = record.cloned();
-        account.notes = self.notes(!account.incidents.is_empty());
+        if !is_recorded && !account.incidents.is_empty() {
+            account.notes.push(UNRECORDED_NOTE.to_owned());
+        }
         account
-    }
-
-    /// Returns the sentences that say what was not observed.
-    fn notes(&self, has_incidents: bool) -> Vec<String> {
-        let has_unseen_waits = !self.has_workload && self.hidden_writes_note.is_none();
-        let notes = [
-            (self.has_unseen_silence, UNSEEN_SILENCE_NOTE),
-            (self.settings.is_none(), UNRECORDED_LINKS_NOTE),
-            (has_unseen_waits, UNSEEN_WAITS_NOTE),
-        ];
-
-        let relevant = (notes.into_iter()).filter(|(applies, _)| *applies && has_incidents);
-        let relevant = relevant.map(|(_, note)| note.to_owned());
-        relevant.chain(self.hidden_writes_note.clone()).collect()
     }
 }
 
@@ -809,24 +672,4 @@ fn describe_fault(fault: &FaultDetails) -> String {
         }
         _ => fault.fault.clone(),
     }
-}
-
-/// Returns true if a fault can keep the servers from electing a leader until it is healed.
-fn can_prevent_election(fault: &FaultDetails) -> bool {
-    let is_blocking = fault.what != FaultKind::Link
-        && matches!(
-            fault.what.group(),
-            FaultGroup::Network | FaultGroup::Process
-        );
-    is_blocking && super::may_delay_replication(fault)
-}
-
-/// Returns for how long a follower of zkd has received nothing, if it stepped down for that reason.
-fn reported_silence_us(kind: &LabEventKind) -> Option<u64> {
-    let LabEventKind::SteppedDown { why, .. } = kind else {
-        return None;
-    };
-    let (_, rest) = why.split_once("silent for ")?;
-    let (number, _) = rest.split_once(" ms")?;
-    number.parse::<u64>().ok()?.checked_mul(1000)
 }

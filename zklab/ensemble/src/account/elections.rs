@@ -17,7 +17,7 @@ const TRANSFER_REASONS: [&str; 2] = [
 ];
 
 /// Returns true if the event shows that a leader has transferred its leadership.
-pub(super) fn is_transfer(kind: &LabEventKind) -> bool {
+pub(crate) fn is_transfer(kind: &LabEventKind) -> bool {
     matches!(kind, LabEventKind::SteppedDown { role: Role::Leader, why }
         if TRANSFER_REASONS.contains(&why.as_str()))
 }

@@ -1,24 +1,27 @@
-//! The account of a lab: its incidents, with their outages, elections, catch-ups and write pauses.
+//! The account of a lab: its incidents, with their outages, elections and catch-ups, and how long the
+//! clients waited.
 //!
 //! Every command, report and limit takes these figures from here. The account is a function of the
 //! recorded events, and leaves out what they do not show. Times are in microseconds since the start
 //! of the lab.
 //!
-//! - **Without quorum:** from the moment that the leader was last in contact with a running quorum,
-//!   until a leader serves again (`state`). A silent link counts if a fault has hit it, or once a
-//!   server notices it.
+//! - **No quorum:** no leader had a running, connected majority (`state`). If the servers gave up by
+//!   themselves, it counts from their last contact.
+//! - **Client wait:** from a request until its response, or from a lost connection until the session
+//!   is served again (`zklab_net::links::waits`).
 //! - **Caught up:** the server serves, and has applied what the leader had when the server was
 //!   started or healed. Time in which a fault keeps the server away or there is no quorum does not
 //!   count (`catch_ups`).
 //! - **Attempt to join:** from a learner's choice of a leader until it serves or gives up (`joins`).
-//! - **Write pause:** a write was waiting, and no write was acknowledged (`write_pause`).
+//! - **Write pause:** a write of the lab's own clients was waiting, and none was acknowledged
+//!   (`write_pause`).
 //!
-//! Each finding belongs to a step that has hit the servers concerned (`causes`), or else has a step
-//! of its own.
+//! The account blames nothing. An outage belongs to a step only if that step's own event removed the
+//! quorum. An election goes with its outage, and a catch-up with its start, heal or outage.
 
+mod active;
 mod builder;
 mod catch_ups;
-mod causes;
 mod election_faults;
 pub mod election_recorder;
 mod elections;
@@ -29,24 +32,33 @@ mod steps;
 #[cfg(test)]
 mod tests;
 mod text;
+mod timeline;
+mod waits;
 pub mod write_pause;
 
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 use zklab_base::event::election::{CatchUp, Criterion, ElectionRecord};
-use zklab_base::event::{FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind};
+use zklab_base::event::{ClientWait, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 
 pub use self::builder::AccountBuilder;
+pub(crate) use self::elections::is_transfer;
 pub use self::joins::{JoinAttempt, JoinOutcome};
 pub use self::state::server_links;
-pub use self::text::{Finding, describe_catch_ups, format_size, join_names};
+pub use self::text::{describe_catch_ups, format_size, join_names};
+pub use self::timeline::{LineKind, TimelineLine};
 
 /// What happened in a lab during some period.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Account {
+    /// Version of the definitions, [`Self::VERSION`]. It is 0 if the outages were inferred from
+    /// heartbeats.
+    pub v: u32,
+    /// Whether the waits of all clients were measured.
+    pub has_waits: bool,
     /// The settings that differ from the defaults, if the events show them.
     pub settings: Option<Vec<String>>,
     /// The last election before the first incident.
@@ -57,7 +69,13 @@ pub struct Account {
     pub healed_us: Option<u64>,
     /// When there was a quorum after `healed_us`, and all reachable servers had caught up.
     pub caught_up_us: Option<u64>,
-    /// The longest write pause, whether in an incident or not.
+    /// Each server's longest wait between two lines of the timeline, in the order of their ends.
+    pub waits: Vec<ClientWait>,
+    /// Each server's longest wait of those that had not ended at the end of the period.
+    pub pending_waits: Vec<ClientWait>,
+    /// Whether the lab's own clients wrote throughout the period, as they do in a run.
+    pub has_workload: bool,
+    /// The longest write pause.
     pub longest_write_pause_us: Option<Range<u64>>,
     /// Whether that pause had not ended at the end of the observation.
     pub is_write_pending: bool,
@@ -105,19 +123,18 @@ pub struct IncidentStep {
     pub is_active: bool,
     /// When the fault was healed, unless a start healed it, which is a step of its own.
     pub healed_us: Option<u64>,
+    /// When a start ended the fault.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarted_us: Option<u64>,
     /// The outages that began with this step.
     pub outages: Vec<Outage>,
-    /// The elections that ended an outage after this step.
+    /// The elections that ended those outages.
     pub elections: Vec<Election>,
-    /// The catch-ups after this step or its heal.
+    /// The catch-ups after this step, its heal or its outages.
     pub catch_ups: Vec<NodeCatchUp>,
     /// The attempts of learners to join their leader after this step.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub joins: Vec<JoinAttempt>,
-    /// The longest write pause after this step, if one was observed.
-    pub write_pause_us: Option<Range<u64>>,
-    /// Whether that pause had not ended at the end of the observation.
-    pub is_write_pending: bool,
     /// The ephemeral znodes and the locks that lost their owner after this step.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub owner_gaps: Vec<OwnerGap>,
@@ -276,6 +293,9 @@ fn may_delay_replication(fault: &FaultDetails) -> bool {
 }
 
 impl Account {
+    /// Version of the current definitions.
+    pub const VERSION: u32 = 1;
+
     /// Returns the time from the last heal until the servers had converged, or else to the end.
     #[must_use]
     pub fn convergence_period(&self) -> Option<Range<u64>> {

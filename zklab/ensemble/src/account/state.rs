@@ -74,12 +74,6 @@ struct ServerState {
     has_feed: bool,
     /// Ids of the faults that pause the process.
     pauses: BTreeSet<String>,
-    /// Number of epochs in which the process has served as the leader.
-    epochs_led: u32,
-    /// The last contact with the leader, while the server's link is silent.
-    silent_since_us: Option<u64>,
-    /// Whether a tolerable delay of the link can explain that silence.
-    is_delayed: bool,
     /// Whether the process has ever reported that it serves.
     has_served: bool,
     serving_epoch: Option<i64>,
@@ -196,7 +190,6 @@ impl EnsembleState {
     }
 
     fn on_node_event(&mut self, node: NodeId, event: &LabEvent) -> bool {
-        let current_leader = self.leader;
         let server = self.server(node);
         server.has_feed |= event.src == EventSource::Zkd;
         let is_outdated = match event.src {
@@ -226,20 +219,10 @@ impl EnsembleState {
             {
                 server.left_epoch = server.serving_epoch.take().or(server.left_epoch);
                 server.is_seen_in_packets = false;
-                server.silent_since_us = None;
                 self.forget_blocked_connections(node);
             }
             LabEventKind::NodeSuspended => _ = server.pauses.insert(FOREIGN_SIGNAL.to_owned()),
             LabEventKind::NodeContinued => server.pauses.clear(),
-            LabEventKind::LinkSilent {
-                leader,
-                silent_us,
-                is_delayed,
-            } if Some(leader) == current_leader => {
-                server.is_delayed = is_delayed;
-                server.silent_since_us = Some(event.t_us.saturating_sub(silent_us));
-            }
-            LabEventKind::LinkContact { .. } => server.silent_since_us = None,
             LabEventKind::LeaderElected { epoch } => {
                 self.elected = Some((node, epoch));
                 if self.epoch == Some(epoch) {
@@ -283,11 +266,7 @@ impl EnsembleState {
     }
 
     fn on_serving(&mut self, node: NodeId, leads: bool, epoch: i64) {
-        let server = self.server(node);
-        if server.serving_epoch.replace(epoch) != Some(epoch) {
-            server.epochs_led += u32::from(leads);
-            server.silent_since_us = None;
-        }
+        self.server(node).serving_epoch = Some(epoch);
 
         // A standalone server has no epoch, so a leader also counts if there is no other.
         if leads && (Some(epoch) >= self.epoch || !self.has_serving_leader()) {
@@ -313,11 +292,6 @@ impl EnsembleState {
     }
 
     fn establish(&mut self, epoch: i64, leader: Option<NodeId>) {
-        if self.epoch != Some(epoch) {
-            for server in self.servers.values_mut() {
-                server.silent_since_us = None;
-            }
-        }
         self.epoch = Some(epoch);
         self.leader = leader;
         self.is_forming = true;
@@ -379,6 +353,11 @@ impl EnsembleState {
         self.servers
             .get(&node)
             .is_some_and(|server| server.is_running)
+    }
+
+    /// Returns true if the lab has told the server's process to stop.
+    pub(crate) fn is_stopping(&self, node: NodeId) -> bool {
+        (self.servers.get(&node)).is_some_and(|server| server.is_stopping)
     }
 
     pub(super) fn is_removed(&self, node: NodeId) -> bool {
@@ -444,67 +423,7 @@ impl EnsembleState {
         members.map(|(node, _)| node).collect()
     }
 
-    /// Returns when the leader was last in contact with a quorum, if its quorum includes a silent
-    /// follower that it cannot do without.
-    pub(super) fn contact_lost_us(&self) -> Option<u64> {
-        self.silent_nodes().next()?;
-
-        let members = self.quorum_members().into_iter();
-        let contact_us = |node| self.servers[&node].silent_since_us.unwrap_or(u64::MAX);
-        let mut contacts_us = Vec::from_iter(members.map(contact_us));
-        contacts_us.sort_unstable();
-
-        let needed_us = contacts_us.into_iter().nth_back(self.quorum_size() - 1)?;
-        (needed_us != u64::MAX).then_some(needed_us)
-    }
-
-    /// Returns true if the leader's quorum depends on a follower whose link is silent, and a
-    /// tolerable delay does not explain that.
-    pub(crate) fn has_lost_contact(&self) -> bool {
-        self.contact_lost_us().is_some() && !self.has_delayed_follower()
-    }
-
-    /// Returns the followers whose links to the leader are silent.
-    pub(super) fn silent_nodes(&self) -> impl Iterator<Item = NodeId> {
-        let servers = self.servers.keys().copied();
-        servers.filter(|node| self.is_silent(*node))
-    }
-
-    /// Returns true if a silent follower's heartbeats are probably only delayed.
-    pub(super) fn has_delayed_follower(&self) -> bool {
-        self.silent_nodes().any(|node| self.is_delayed(node))
-    }
-
-    /// Returns true if a delay explained the server's silence at the last report of it.
-    pub(crate) fn is_delayed(&self, node: NodeId) -> bool {
-        (self.servers.get(&node)).is_some_and(|server| server.is_delayed)
-    }
-
-    pub(crate) fn is_silent(&self, node: NodeId) -> bool {
-        let server = self.servers.get(&node);
-        server.is_some_and(|server| server.silent_since_us.is_some())
-    }
-
-    /// Returns each voter that follows the leader without a known obstacle, with that leader.
-    pub(crate) fn connected_followers(&self) -> Vec<[NodeId; 2]> {
-        let is_connected = |node: &NodeId| self.is_serving(*node) && self.obstacle(*node).is_none();
-        let Some(leader) = self.leader.filter(is_connected) else {
-            return Vec::new();
-        };
-
-        let voters = self.voters().map(|(node, _)| node);
-        let followers = voters.filter(|node| *node != leader && is_connected(node));
-        followers.map(|follower| [follower, leader]).collect()
-    }
-
-    /// Returns true if a quorum of the other voters runs and is not paused.
-    pub(super) fn can_elect_without(&self, node: NodeId) -> bool {
-        let is_active = |server: &ServerState| server.is_running && server.pauses.is_empty();
-        let others = (self.voters()).filter(|(other, server)| *other != node && is_active(server));
-        others.count() >= self.quorum_size()
-    }
-
-    pub(super) fn is_voter(&self, node: NodeId) -> bool {
+    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
         self.voters().any(|(voter, _)| voter == node)
     }
 
@@ -517,10 +436,5 @@ impl EnsembleState {
     /// Returns true if the server's process reports its own events, as zkd does.
     pub(crate) fn has_feed(&self, node: NodeId) -> bool {
         (self.servers.get(&node)).is_some_and(|server| server.has_feed)
-    }
-
-    /// Returns the number of epochs in which the server's process has served as the leader.
-    pub(crate) fn epochs_led(&self, node: NodeId) -> u32 {
-        (self.servers.get(&node)).map_or(0, |server| server.epochs_led)
     }
 }

@@ -1,32 +1,20 @@
 //! The sentences of the account, which all views share.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use zkd_proto::event::SyncMode;
 use zklab_base::event::election::Criterion;
-use zklab_base::time_text::{format_duration, format_offset};
+use zklab_base::time_text::format_duration;
 
 use super::{
-    Account, CatchUpCause, Election, IncidentStep, JoinAttempt, JoinOutcome, NodeCatchUp, Outage,
-    OwnerGap, QuotedWarning, length_us,
+    Account, CatchUpCause, Election, JoinAttempt, JoinOutcome, NodeCatchUp, Outage, OwnerGap,
+    QuotedWarning, length_us,
 };
 
-/// Number of a step's findings of one kind up to which each has a line in a short account.
-const FINDINGS_LISTED_MAX: usize = 4;
 /// Difference up to which two times are alike however short they are, in microseconds.
 const ALIKE_US: u64 = 10_000;
 /// Percentage of `initLimit` from which an attempt to join is listed although it has not failed.
 const NOTABLE_JOIN_PERCENT: u64 = 10;
-
-/// One line about what followed a step.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finding {
-    /// When an outage or a pause began, an election ended, or a server had caught up.
-    pub at_us: u64,
-    /// The description.
-    pub text: String,
-}
 
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
@@ -61,19 +49,11 @@ fn format_count(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-fn format_times(count: usize) -> String {
-    match count {
-        1 => "once".to_owned(),
-        2 => "twice".to_owned(),
-        _ => format!("{count} times"),
-    }
-}
-
 fn format_mode(mode: SyncMode) -> String {
     format!("{mode:?}").to_uppercase()
 }
 
-fn so_far(is_open: bool) -> &'static str {
+pub(super) fn so_far(is_open: bool) -> &'static str {
     if is_open { " so far" } else { "" }
 }
 
@@ -87,83 +67,77 @@ impl Account {
         Some(format!("settings: {}", settings.join(" ")))
     }
 
-    /// Sums up the elections and the outages in one line.
+    /// Sums up the elections, the outages and the clients' waits in one line.
     pub fn summary(&self) -> String {
         let elections = self.elections();
-        let mut text = match elections.len() {
-            0 => "no election since the start".to_owned(),
-            count => format_count(count as u64, "election") + " since the start",
-        };
-        let first = self.first_leader.as_ref().map(|election| election.epoch);
-        match (first, elections.last().map(|election| election.epoch)) {
-            (Some(first), Some(last)) => text += &format!(", epoch {first} → {last}"),
-            (Some(only), None) | (None, Some(only)) => text += &format!(", epoch {only}"),
-            (None, None) => {}
-        }
+        let mut parts = vec![match elections.len() {
+            0 => "no election".to_owned(),
+            count => format_count(count as u64, "election"),
+        }];
 
         let outages = self.outages().map(|outage| outage.during(self.end_us));
         let lengths_us = Vec::from_iter(outages.map(|outage| length_us(&outage)));
         let total = format_duration(lengths_us.iter().sum());
-        text += &match lengths_us.len() {
-            0 => "; no loss of the quorum was seen".to_owned(),
-            1 => format!("; no quorum once, for {total}"),
-            count => format!("; no quorum {}, {total} in all", format_times(count)),
-        };
-        text += so_far(self.outages().any(|outage| outage.to_us.is_none()));
+        let so_far_without = so_far(self.outages().any(|outage| outage.to_us.is_none()));
+        parts.push(match lengths_us.len() {
+            0 => "no loss of the quorum".to_owned(),
+            1 => format!("no quorum for {total}{so_far_without}"),
+            count => format!("no quorum {count} times, {total} in all{so_far_without}"),
+        });
 
-        if let Some(pause) = &self.longest_write_pause_us {
-            let length = format_duration(length_us(pause));
-            text += &format!(
-                "; longest write pause {length}{}",
-                so_far(self.is_write_pending)
-            );
-        }
-        if let Some(pause) = &self.unexplained_pause_us {
-            text += &format!("; {}", describe_unexplained_pause(pause));
-        }
+        let waits = self.waits.iter().chain(&self.pending_waits);
+        parts.extend(waits.max_by_key(|wait| wait.length_us()).map(|longest| {
+            let length = format_duration(longest.length_us());
+            format!(
+                "clients waited up to {length}{}",
+                so_far(self.pending_waits.contains(longest))
+            )
+        }));
+        parts.extend(self.describe_write_pause());
+        parts.extend(self.describe_unexplained_pause());
+
         if (elections.iter()).any(|election| election.lost_history.is_some()) {
-            text += "; history was lost";
+            parts.push("history was lost".to_owned());
         }
-        text
+        parts.join("; ")
     }
 
-    /// Like [`IncidentStep::timed_findings`], but with the wait that `quorum_regained_within` reads,
-    /// if that is a part of an outage or the write pause of the step.
-    pub fn findings_of(&self, step: &IncidentStep, is_complete: bool) -> Vec<Finding> {
-        let outages = step.outages.iter().map(|outage| outage.during(self.end_us));
-        let mut periods = outages.chain(step.write_pause_us.clone());
-
-        let mut findings = step.timed_findings(self.end_us, is_complete);
-        if let Some(pause) = &self.unexplained_pause_us
-            && periods.any(|period| period.contains(&pause.start))
-        {
-            findings.push(Finding::new(pause.start, describe_unexplained_pause(pause)));
-            findings.sort_by_key(|finding| finding.at_us);
-        }
-        findings
+    /// Describes the longest write pause. A running lab that measures its clients' waits has those
+    /// instead, because its own clients write only at times.
+    pub(super) fn describe_write_pause(&self) -> Option<String> {
+        let is_shown = self.has_workload || !self.has_waits;
+        let pause = self.longest_write_pause_us.as_ref().filter(|_| is_shown)?;
+        let length = format_duration(length_us(pause));
+        Some(format!(
+            "longest write pause {length}{}",
+            so_far(self.is_write_pending)
+        ))
     }
-}
 
-fn describe_unexplained_pause(pause: &Range<u64>) -> String {
-    let length = format_duration(length_us(pause));
-    format!("no write for {length} while a majority was connected")
+    pub(super) fn describe_unexplained_pause(&self) -> Option<String> {
+        let length = format_duration(length_us(self.unexplained_pause_us.as_ref()?));
+        Some(format!(
+            "no write for {length} while a majority was connected"
+        ))
+    }
 }
 
 impl Election {
-    /// Describes the result, such as `n5 leads epoch 2: highest id in a tie`.
-    pub fn describe(&self) -> String {
+    /// Describes the result, such as `n5 leads epoch 2 (newest zxid)`, followed by `remark`.
+    pub(super) fn describe(&self, remark: &str) -> String {
         let mut text = match self.leader {
             Some(leader) => format!("{leader} leads epoch {}", self.epoch),
-            None => format!("epoch {} began; its leader was not observed", self.epoch),
+            None => format!("an unobserved leader began epoch {}", self.epoch),
         };
 
         match (self.transferred_by, self.decided_by) {
-            (Some(previous), _) => text += &format!(": leadership transferred from {previous}"),
-            (None, Some(Criterion::Epoch)) => text += ": newest epoch",
-            (None, Some(Criterion::Zxid)) => text += ": newest zxid",
-            (None, Some(Criterion::Id)) => text += ": highest id in a tie",
+            (Some(previous), _) => text += &format!(" (transferred from {previous})"),
+            (None, Some(Criterion::Epoch)) => text += " (newest epoch)",
+            (None, Some(Criterion::Zxid)) => text += " (newest zxid)",
+            (None, Some(Criterion::Id)) => text += " (highest id)",
             (None, None) => {}
         }
+        text += remark;
 
         if let Some(lost) = self.lost_history {
             text += &format!(
@@ -177,31 +151,37 @@ impl Election {
 }
 
 impl Outage {
-    /// Describes the outage until `end_us`, such as `no quorum for 116 ms`.
-    fn describe(&self, end_us: u64) -> String {
-        let total_us = length_us(&self.during(end_us));
-        let mut text = format!("no quorum for {}", format_duration(total_us));
-        text += so_far(self.to_us.is_none());
+    /// Describes the outage until `end_us`, with the election that ended it, if one did.
+    pub(super) fn describe(&self, election: Option<&Election>, end_us: u64) -> String {
+        let length = format_duration(length_us(&self.during(end_us)));
+        if self.to_us.is_none() {
+            return format!("no quorum for {length} so far");
+        }
 
-        // The detection is worth a remark if it takes most of the time.
-        let detection_us = self.noticed_us.map(|us| us.saturating_sub(self.from_us));
-        if let Some(us) = detection_us.filter(|us| us * 2 > total_us) {
-            text += &format!(
-                ", of which {} until the servers noticed",
-                format_duration(us)
-            );
-        }
+        let mut remark = format!(", after {length} without a quorum");
         if self.healed_us.is_some() && self.healed_us < self.to_us {
+            // This is the figure that `quorum_regained_within` reads.
             let regain = format_duration(self.regain_us(end_us));
-            text += &format!(", regained {regain} after the last start or heal");
+            remark += &format!(" and {regain} after the last start or heal");
         }
-        text
+        match election {
+            Some(election) => election.describe(&remark),
+            None => format!("the leader has a majority again{remark}"),
+        }
+    }
+
+    pub(super) fn describe_warning(&self) -> Option<String> {
+        let QuotedWarning { nodes, text } = self.warning.as_ref()?;
+        Some(format!(
+            "most frequent warning, from {}: {text}",
+            join_names(nodes)
+        ))
     }
 }
 
 impl JoinAttempt {
     /// Describes the attempt, if it has failed, needs a snapshot or takes a part of `initLimit`.
-    fn describe(&self, end_us: u64) -> Option<String> {
+    pub(super) fn describe(&self, end_us: u64) -> Option<String> {
         let length_us = self.length_us(end_us);
         let is_long = (self.init_limit_us)
             .is_some_and(|limit_us| length_us * 100 >= limit_us * NOTABLE_JOIN_PERCENT);
@@ -239,7 +219,7 @@ impl JoinAttempt {
 
 impl OwnerGap {
     /// Describes the gap, such as `/lock: b took over from a after 4.1 s; no owner for 4.0 s`.
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let Self { path, previous, .. } = self;
         let length = format_duration(length_us(&self.during_us));
         let text = match &self.successor {
@@ -257,137 +237,6 @@ impl OwnerGap {
     }
 }
 
-impl IncidentStep {
-    /// Describes the step itself, such as `isolate leader (n5), healed at 26.3 s`.
-    pub fn heading(&self) -> String {
-        self.heading_with(format_offset)
-    }
-
-    /// Like [`Self::heading`], with another format of times.
-    pub fn heading_with(&self, format_offset: impl Fn(u64) -> String) -> String {
-        match self.healed_us {
-            Some(us) => format!("{}, healed at {}", self.what, format_offset(us)),
-            None if self.is_active => format!("{}, not healed", self.what),
-            None => self.what.clone(),
-        }
-    }
-
-    /// Describes the most important of what followed the step until `end_us`, without the times.
-    pub fn findings(&self, end_us: u64) -> Vec<String> {
-        let findings = self.timed_findings(end_us, false).into_iter();
-        findings.map(|finding| finding.text).collect()
-    }
-
-    /// Describes what followed the step until `end_us`, in time order. Unless `is_complete` is set,
-    /// many findings of one kind are reduced to the worst.
-    pub(crate) fn timed_findings(&self, end_us: u64, is_complete: bool) -> Vec<Finding> {
-        let mut outages = Vec::from_iter(self.outages.iter().map(|outage| {
-            let weight = (outage.to_us.is_none(), outage.regain_us(end_us));
-            (
-                weight,
-                Finding::new(outage.from_us, outage.describe(end_us)),
-            )
-        }));
-        let pause = self.describe_pause(&mut outages, end_us);
-
-        let elections = self.elections.iter().map(|election| {
-            let weight = (election.lost_history.is_some(), election.at_us);
-            (weight, Finding::new(election.at_us, election.describe()))
-        });
-        let catch_ups = group_catch_ups(&self.catch_ups, end_us);
-        let catch_ups = catch_ups.iter().map(|group| {
-            let ends_us = group
-                .iter()
-                .map(|catch_up| catch_up.to_us.unwrap_or(catch_up.from_us));
-            let finding = Finding::new(ends_us.max().unwrap_or(0), describe_group(group, end_us));
-            (
-                (group[0].to_us.is_none(), group[0].length_us(end_us)),
-                finding,
-            )
-        });
-        let joins = self.joins.iter().filter_map(|attempt| {
-            let weight = (attempt.to_us.is_none(), attempt.length_us(end_us));
-            let at_us = attempt.to_us.unwrap_or(attempt.from_us);
-            Some((weight, Finding::new(at_us, attempt.describe(end_us)?)))
-        });
-        let gaps = self.owner_gaps.iter().map(|gap| {
-            let at_us = (gap.successor.as_ref()).map_or(gap.during_us.start, |_| gap.during_us.end);
-            let weight = (gap.successor.is_some(), length_us(&gap.during_us));
-            (weight, Finding::new(at_us, gap.describe()))
-        });
-
-        let mut findings = Vec::from_iter(pause);
-        for (kind, weighted) in [
-            ("outages", outages),
-            ("elections", elections.collect()),
-            ("attempts to join", joins.collect()),
-            ("catch-ups", catch_ups.collect()),
-            ("lost owners", gaps.collect()),
-        ] {
-            findings.extend(select(weighted, kind, is_complete));
-        }
-        findings.extend(self.quote_warnings(is_complete));
-        findings.sort_by_key(|finding| finding.at_us);
-        findings
-    }
-
-    /// Quotes the warning of an outage that has not ended, or of all if `is_complete` is set.
-    fn quote_warnings(&self, is_complete: bool) -> impl Iterator<Item = Finding> {
-        let outages = self.outages.iter();
-        let outages = outages.filter(move |outage| is_complete || outage.to_us.is_none());
-        outages.filter_map(|outage| {
-            let QuotedWarning { nodes, text } = outage.warning.as_ref()?;
-            let text = format!("most frequent warning, from {}: {text}", join_names(nodes));
-            Some(Finding::new(outage.from_us, text))
-        })
-    }
-
-    /// Appends the write pause to the line of its outage, or else returns a line for it.
-    fn describe_pause(&self, outages: &mut [Weighted], end_us: u64) -> Option<Finding> {
-        let pause = self.write_pause_us.as_ref()?;
-        let length = format_duration(length_us(pause)) + so_far(self.is_write_pending);
-
-        let overlapping = self.outages.iter().position(|outage| {
-            outage.from_us < pause.end && pause.start < outage.during(end_us).end
-        });
-        match overlapping {
-            Some(index) => {
-                outages[index].1.text += &format!("; write pause {length}");
-                None
-            }
-            None => Some(Finding::new(
-                pause.start.max(self.at_us),
-                format!("longest write pause {length}"),
-            )),
-        }
-    }
-}
-
-impl Finding {
-    fn new(at_us: u64, text: String) -> Self {
-        Self { at_us, text }
-    }
-}
-
-/// A finding with its importance.
-type Weighted = ((bool, u64), Finding);
-
-/// Returns all findings of one kind, or the most important ones and a line that counts the others.
-fn select(mut weighted: Vec<Weighted>, kind: &str, is_complete: bool) -> Vec<Finding> {
-    let mut others = Vec::new();
-    if !is_complete && weighted.len() > FINDINGS_LISTED_MAX {
-        weighted.sort_by_key(|(weight, _)| std::cmp::Reverse(*weight));
-        others = weighted.split_off(FINDINGS_LISTED_MAX - 1);
-    }
-
-    let mut findings = Vec::from_iter(weighted.into_iter().map(|(_, finding)| finding));
-    if let Some(at_us) = others.iter().map(|(_, finding)| finding.at_us).min() {
-        let text = format!("the first of {} other {kind}", others.len());
-        findings.push(Finding::new(at_us, text));
-    }
-    findings
-}
-
 /// Describes catch-ups. Those that are alike share a line.
 pub fn describe_catch_ups<'c>(
     catch_ups: impl IntoIterator<Item = &'c NodeCatchUp>,
@@ -398,7 +247,7 @@ pub fn describe_catch_ups<'c>(
 }
 
 /// Groups the catch-ups that began together, ended in the same way, and have similar figures.
-fn group_catch_ups<'c>(
+pub(super) fn group_catch_ups<'c>(
     catch_ups: impl IntoIterator<Item = &'c NodeCatchUp>,
     end_us: u64,
 ) -> Vec<Vec<&'c NodeCatchUp>> {
@@ -442,7 +291,7 @@ fn are_alike(first: &NodeCatchUp, second: &NodeCatchUp, end_us: u64) -> bool {
         })
 }
 
-fn describe_group(group: &[&NodeCatchUp], end_us: u64) -> String {
+pub(super) fn describe_group(group: &[&NodeCatchUp], end_us: u64) -> String {
     let first = group[0];
     let nodes = BTreeSet::from_iter(group.iter().map(|catch_up| catch_up.node));
     let names = join_names(&Vec::from_iter(nodes.iter().copied()));

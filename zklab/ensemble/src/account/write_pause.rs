@@ -8,10 +8,6 @@ use std::ops::Range;
 
 use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome};
 
-/// Length from which a write pause differs from the latency of a busy host, in microseconds. Only
-/// such a pause is taken from the packets, or listed under a fault that has caused no outage.
-pub(crate) const NOTABLE_PAUSE_US: u64 = 50_000;
-
 /// What one client of a workload is waiting for.
 #[derive(Clone, Debug, Default)]
 struct ClientWait {

@@ -1,6 +1,5 @@
 //! Keeps the account of a running lab, and records the events that only the account needs.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::MutexGuard;
 use std::time::Duration;
@@ -10,20 +9,12 @@ use zklab_base::event::{EventSource, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_net::links::dissect::REPORT_DELAY_MAX;
 
+use super::client_waits::RecordedWaits;
 use super::{Ensemble, ServerStart};
 use crate::account::election_recorder::ElectionRecorder;
 use crate::account::state::EnsembleState;
-use crate::account::{Account, AccountBuilder, length_us};
-use crate::node::{EffectiveConfig, NodeSpec};
-
-/// Observer of a write pause that has not ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum WaitSource {
-    /// The servers' packets or their status.
-    Servers,
-    /// The clients of `zklab load`.
-    Workload,
-}
+use crate::account::{Account, AccountBuilder, is_transfer, length_us};
+use crate::node::NodeSpec;
 
 /// The account so far, and the present state.
 #[derive(Debug)]
@@ -37,10 +28,11 @@ pub(crate) struct LiveAccount {
     last_seq: u64,
     /// The longest write pause that was offered since the state last changed.
     longest_pause_us: u64,
-    /// The last offered pause that was recorded, with its source.
-    last_pause: Option<(Range<u64>, EventSource)>,
-    /// The write pauses that have not ended, on the event timeline.
-    open_pauses: BTreeMap<WaitSource, Range<u64>>,
+    /// The write pause of `zklab load` that has not ended, on the event timeline.
+    open_pause_us: Option<Range<u64>>,
+    /// The time of the state's last change, on the event timeline.
+    pub(super) changed_us: u64,
+    pub(super) waits: RecordedWaits,
     /// The links that the active faults cut.
     cut_links: Option<watch::Receiver<Vec<String>>>,
 }
@@ -54,8 +46,9 @@ impl LiveAccount {
             state: EnsembleState::default(),
             last_seq: 0,
             longest_pause_us: 0,
-            last_pause: None,
-            open_pauses: BTreeMap::new(),
+            open_pause_us: None,
+            changed_us: 0,
+            waits: RecordedWaits::default(),
             cut_links: None,
         }
     }
@@ -84,6 +77,7 @@ impl Ensemble {
             live.last_seq = event.seq;
             if live.state.observe(&event) {
                 live.longest_pause_us = 0;
+                live.changed_us = live.changed_us.max(event.t_us);
             }
             let position = (live.recent).partition_point(|known| known.t_us <= event.t_us);
             live.recent.insert(position, event);
@@ -113,16 +107,19 @@ impl Ensemble {
 
     /// Returns the account from `since_us` on the system clock until now.
     pub(crate) async fn account_since(&self, since_us: u64) -> Account {
+        let pending_waits = self.pending_waits();
+        self.record_client_waits();
         let now_us = self.event_log.elapsed_us();
         self.await_accounted().await;
 
         let period = self.event_log.since_start(since_us)..now_us;
         let starts = self.server_starts();
         let mut live = self.live_account();
-        let open_pause = live.open_pauses.values().cloned().max_by_key(length_us);
+        let open_pause = live.open_pause_us.clone();
         live.builder.set_open_write_pause(open_pause);
 
         let mut account = live.builder.account(period);
+        account.pending_waits = pending_waits;
         account.set_init_limits(|node, t_us| {
             ServerStart::init_limit_us(&starts, node, self.start_us + t_us)
         });
@@ -153,57 +150,82 @@ impl Ensemble {
         }
     }
 
-    /// Records a write pause with times on the system clock.
-    pub(crate) fn record_write_pause(&self, pause: &Range<u64>, src: EventSource) {
+    /// Records a write pause of the lab's own clients, with times on the system clock.
+    pub(crate) fn record_write_pause(&self, pause: &Range<u64>) {
         let took_us = length_us(pause);
         let kind = LabEventKind::WritePause { took_us };
-        self.event_log.push(pause.end, None, src, kind);
+        self.event_log
+            .push(pause.end, None, EventSource::Client, kind);
     }
 
-    /// Records a write pause, unless a longer one was offered since the last change of a role or a
-    /// fault. Clients thus add few events, however long they write.
-    pub(crate) fn offer_write_pause(&self, pause: &Range<u64>, src: EventSource) {
+    /// Records a write pause of a workload, unless a longer one was offered since the last change of
+    /// a role or a fault. Clients thus add few events, however long they write.
+    pub(crate) fn offer_write_pause(&self, pause: &Range<u64>, is_open: bool) {
         let mut live = self.live_account();
+        let [from_us, to_us] = [pause.start, pause.end].map(|us| self.event_log.since_start(us));
+        live.open_pause_us = is_open.then_some(from_us..to_us);
 
-        // The packets and a client can show the same pause, whose first figure may have been printed.
-        let is_near =
-            |one: u64, other: u64| one.abs_diff(other) < REPORT_DELAY_MAX.as_micros() as u64;
-        let is_repeated = live.last_pause.as_ref().is_some_and(|(known, known_src)| {
-            *known_src != src && is_near(known.start, pause.start) && is_near(known.end, pause.end)
+        if !is_open && length_us(pause) > live.longest_pause_us {
+            live.longest_pause_us = length_us(pause);
+            self.record_write_pause(pause);
+        }
+    }
+
+    /// Returns the time on the system clock since which the leader has exchanged data with a
+    /// majority. Returns `None` if it needs no follower, or the lab does not carry its packets.
+    pub(crate) fn last_majority_contact_us(&self, state: &EnsembleState) -> Option<u64> {
+        let (links, leader) = self.net.links().zip(state.leader())?;
+        let mut followers = state.nodes();
+        followers.retain(|node| *node != leader && state.is_voter(*node));
+
+        let contact_us = |node: &NodeId| links.last_contact_us(node.index(), leader.index());
+        let mut contacts_us = Vec::from_iter(followers.iter().map(contact_us));
+        contacts_us.sort_unstable();
+        let needed = state.quorum_size().checked_sub(2)?;
+        contacts_us
+            .into_iter()
+            .nth_back(needed)
+            .filter(|us| *us > 0)
+    }
+
+    /// Returns the event with the leader's last contact, if `kind` shows that a server has given up
+    /// its role by itself, and that ends the quorum.
+    pub(super) fn silence_before(
+        &self,
+        at_us: u64,
+        node: NodeId,
+        src: EventSource,
+        kind: &LabEventKind,
+    ) -> Option<LabEventKind> {
+        let gives_up = matches!(
+            kind,
+            LabEventKind::SteppedDown { .. }
+                | LabEventKind::ElectionStarted { .. }
+                | LabEventKind::NodeNotServing { .. }
+        );
+        if !gives_up || is_transfer(kind) {
+            return None;
+        }
+
+        let mut state = self.live_account().state.clone();
+        let leader = state.leader().filter(|_| state.has_quorum())?;
+        let contact_us = self.last_majority_contact_us(&state)?;
+        state.observe(&LabEvent {
+            v: 1,
+            seq: 0,
+            t_us: 0,
+            lab: String::new(),
+            node: Some(node),
+            src,
+            kind: kind.clone(),
         });
 
-        if length_us(pause) > live.longest_pause_us && !is_repeated {
-            live.last_pause = Some((pause.clone(), src));
-            live.longest_pause_us = length_us(pause);
-            self.record_write_pause(pause, src);
-        }
-    }
-
-    /// Sets the write pause that `source` is observing, with times on the system clock.
-    pub(crate) fn set_open_write_pause(&self, source: WaitSource, pause: Option<Range<u64>>) {
-        let pauses = &mut self.live_account().open_pauses;
-        pauses.remove(&source);
-        if let Some(pause) = pause {
-            let [from_us, to_us] =
-                [pause.start, pause.end].map(|us| self.event_log.since_start(us));
-            pauses.insert(source, from_us..to_us);
-        }
-    }
-
-    /// Names what keeps the lab from decoding the packets between its servers, if anything does.
-    pub(crate) fn why_packets_are_hidden(&self) -> Option<&'static str> {
-        match self.net.links() {
-            None => Some("the loopback network does not show the packets"),
-            Some(links) if !links.has_dissector() => Some("the lab was started with --no-wire"),
-            Some(_) if self.has_quorum_tls() => Some("sslQuorum encrypts the packets"),
-            Some(_) => None,
-        }
-    }
-
-    /// Returns the settings of a server's last process.
-    pub(crate) fn effective_config(&self, node: NodeId) -> Option<EffectiveConfig> {
-        let observed = self.observed();
-        let start = (observed.server_starts.iter()).rfind(|start| start.node == node)?;
-        start.config.clone()
+        let is_stopped = [node, leader]
+            .into_iter()
+            .any(|node| state.obstacle(node).is_some() || state.is_stopping(node));
+        (!state.has_quorum() && !is_stopped).then_some(LabEventKind::LinkSilent {
+            leader,
+            silent_us: at_us.saturating_sub(contact_us),
+        })
     }
 }

@@ -143,9 +143,7 @@ impl ZxidPoller {
             return Some("has not joined the leader".to_owned());
         }
         if self.has_arrived(state, node) {
-            // After a heal, TCP can wait for long before it sends again.
-            let is_cut_off = state.is_silent(node) && state.has_lost_contact();
-            return is_cut_off.then(|| "is not in contact with the leader".to_owned());
+            return None;
         }
 
         let Some((goal, zxid)) = self.goal.zip(self.zxids.get(&node).copied()) else {

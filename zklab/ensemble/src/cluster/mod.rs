@@ -9,6 +9,7 @@ mod account;
 pub(crate) mod action_scope;
 pub mod apps;
 pub mod catch_up;
+mod client_waits;
 pub mod epochs;
 pub mod event_log;
 pub mod faults;
@@ -46,7 +47,6 @@ use zklab_net::probe::login::Login;
 use zklab_net::relay::Relay;
 
 use self::account::LiveAccount;
-pub(crate) use self::account::WaitSource;
 use self::apps::{App, AppRequest};
 use self::epochs::EpochTracker;
 use self::event_log::EventLog;
@@ -709,6 +709,8 @@ impl Ensemble {
     /// Events from a node or its process update the node's reported state. Events from captured
     /// packets do not, because they may be stale.
     pub fn record(&self, at_us: u64, id: NodeId, src: EventSource, kind: LabEventKind) {
+        let silence = self.silence_before(at_us, id, src, &kind);
+
         // Hold the lock until all events are appended, so that derived events stay in order.
         let mut observed = self.observed();
         let epoch_event = observed.epochs.observe(at_us, id, src, &kind);
@@ -735,7 +737,7 @@ impl Ensemble {
         };
 
         self.event_log.push(at_us, Some(id), src, kind);
-        for kind in epoch_event.into_iter().chain(quorum_event) {
+        for kind in silence.into_iter().chain(epoch_event).chain(quorum_event) {
             self.event_log.push(at_us, None, EventSource::Lab, kind);
         }
     }

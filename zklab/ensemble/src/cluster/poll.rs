@@ -113,7 +113,7 @@ impl Ensemble {
         }
     }
 
-    /// Waits for an event after the one numbered `seen`. Host stalls and write pauses do not count.
+    /// Waits for an event after the one numbered `seen`. Measurements do not count.
     async fn next_change(&self, lab_events: &mut watch::Receiver<u64>, seen: &mut u64) {
         while lab_events.changed().await.is_ok() {
             let events = self.event_log.after(*seen);
@@ -124,7 +124,8 @@ impl Ensemble {
                     LabEventKind::HostStall { .. }
                         | LabEventKind::WritePause { .. }
                         | LabEventKind::ServerWarning { .. }
-                        | LabEventKind::WritesUnmeasured { .. }
+                        | LabEventKind::WaitsUnmeasured { .. }
+                        | LabEventKind::ClientWaited { .. }
                 )
             };
             if !events.iter().all(|event| is_measurement(&event.kind)) {

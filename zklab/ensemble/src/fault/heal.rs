@@ -302,8 +302,11 @@ pub(crate) async fn heal_scope(
     };
 
     if wait {
+        let has_links = chosen.iter().any(|fault| fault.what.is_of_network());
+        let links_healed_us = has_links.then_some(begin + report.effective_us);
         let has_caught_up;
-        (has_caught_up, report.lagging) = wait_until_caught_up(ensemble, scope, begin).await?;
+        (has_caught_up, report.lagging) =
+            wait_until_caught_up(ensemble, scope, begin, links_healed_us).await?;
         let waited_us = now_us().saturating_sub(at_us);
 
         let account = ensemble.account_since(begin).await;
@@ -353,6 +356,7 @@ async fn wait_until_caught_up(
     lab: &Ensemble,
     scope: &HealScope,
     begin_us: u64,
+    links_healed_us: Option<u64>,
 ) -> Result<(bool, Vec<LaggingNode>), LabError> {
     let nodes: Vec<NodeId> = match scope {
         HealScope::Core(slots) => {
@@ -373,7 +377,10 @@ async fn wait_until_caught_up(
         let reachable = lab.reachable_nodes();
         let has_caught_up = {
             let live = lab.live_account();
+            // After the heal of a link, TCP can wait for long before it sends again.
+            let contact_us = lab.last_majority_contact_us(&live.state);
             live.state.has_quorum()
+                && contact_us.is_none_or(|us| Some(us) >= links_healed_us)
                 && !lagging.iter().any(|lag| reachable.contains(&lag.node))
                 && !nodes.iter().any(|node| live.builder.is_catching_up(*node))
         };

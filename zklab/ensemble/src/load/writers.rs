@@ -20,7 +20,7 @@ use zkd_proto::ids::Zxid;
 use zkd_proto::log;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::LabError;
-use zklab_base::event::{EventSource, HexZxid, Role};
+use zklab_base::event::{HexZxid, Role};
 use zklab_base::id::NodeId;
 use zklab_net::probe::login::is_lockout;
 use zklab_net::probe::session::{Session, SessionError};
@@ -323,7 +323,7 @@ impl ContinuousWriters {
 
         let pause = self.longest_pause();
         if !pause.is_empty() {
-            self.lab.record_write_pause(&pause, EventSource::Client);
+            self.lab.record_write_pause(&pause);
         }
         Some(length_us(&pause))
     }

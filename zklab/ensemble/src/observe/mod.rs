@@ -1,8 +1,8 @@
 //! External observation of an ensemble: elections reconstructed from packets and split into phases,
 //! the messages about each transaction, and host stalls.
 
-pub(crate) mod broadcast;
 pub mod elections;
+pub(crate) mod last_commit;
 pub mod ownership;
 pub mod stall;
 pub mod tree_readers;

@@ -238,7 +238,7 @@ async fn kill_once(
     clients
         .wait_for_all_acks_after_epoch(old_epoch, deadline)
         .await;
-    ensemble.record_write_pause(&(killed_us..ack.at_us), EventSource::Client);
+    ensemble.record_write_pause(&(killed_us..ack.at_us));
     let not_converged = await_epoch(ensemble, &survivors, new_epoch, deadline).await;
     let election = await_record(ensemble, seq, new_epoch).await;
     let account = ensemble.account_since(killed_us).await;

@@ -65,7 +65,7 @@ use self::protocol::{
     AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpReport, UpRequest,
 };
 use crate::cluster::status_probe::probe_all_nodes;
-use crate::cluster::{Ensemble, WaitSource, catch_up};
+use crate::cluster::{Ensemble, catch_up};
 use crate::fault::LinkProfile;
 use crate::fault::context::FaultContext;
 use crate::fault::network::new_link_fault_set;
@@ -351,10 +351,7 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             connection.respond_unless_disconnected(work).await;
         }
         Request::WritePause { during_us, is_open } => {
-            if !is_open {
-                ensemble.offer_write_pause(&during_us, EventSource::Client);
-            }
-            ensemble.set_open_write_pause(WaitSource::Workload, is_open.then_some(during_us));
+            ensemble.offer_write_pause(&during_us, is_open);
             connection.send_final_response(Ok(())).await;
         }
         Request::Down { keep_data } => {
@@ -427,7 +424,11 @@ impl Lab {
         if !request.no_wire {
             packet_events::start_packet_observer(&ensemble, &wire)?;
         }
-        tokio::spawn(liveness::observe_until_down(weak, Arc::clone(&wire)));
+        // A benchmark is left undisturbed.
+        if !ensemble.spec.is_measured {
+            ensemble.measure_client_waits();
+            tokio::spawn(liveness::observe_until_down(weak));
+        }
         let faults = Arc::new(FaultContext {
             link_faults: new_link_fault_set(&ensemble, request.seed, request.profile.as_deref())?,
             intercept_rules: Arc::clone(&wire.rules),

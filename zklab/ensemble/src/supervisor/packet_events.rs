@@ -20,8 +20,8 @@ use crate::fault::message::{
     MessageFilter, MessageSelection, require_decoding_emulator, resolve_filter,
 };
 use crate::node::NodeSpec;
-use crate::observe::broadcast::{BroadcastTracker, LinkState};
 use crate::observe::elections::{ElectionEventInferrer, matches_message};
+use crate::observe::last_commit::LastCommit;
 use crate::observe::txn_trace::TxnTrace;
 
 /// Shared state of the packet observer: waiting requests, intercept rules and the transaction
@@ -35,7 +35,6 @@ pub struct PacketObserverState {
     pub rules: Arc<InterceptRules>,
     /// The recorded messages about each transaction.
     txn_trace: Mutex<TxnTrace>,
-    broadcast: Mutex<BroadcastTracker>,
 }
 
 /// A request that waits for matching messages.
@@ -54,10 +53,6 @@ impl PacketObserverState {
         self.waiters
             .lock()
             .expect("the waiters mutex is not poisoned")
-    }
-
-    pub(super) fn broadcast(&self) -> MutexGuard<'_, BroadcastTracker> {
-        (self.broadcast.lock()).expect("the broadcast mutex is not poisoned")
     }
 
     fn txn_trace(&self) -> MutexGuard<'_, TxnTrace> {
@@ -81,6 +76,7 @@ pub(super) fn start_packet_observer(
 
     let mut nodes = lab.nodes();
     let mut observer = ElectionEventInferrer::new(&voter_flags_by_slot(&nodes));
+    let mut last_commit = LastCommit::default();
     // The lab owns the emulator, so a strong reference from its callback would form a cycle.
     let lab: Weak<Ensemble> = Arc::downgrade(lab);
     let wire = Arc::clone(wire);
@@ -102,7 +98,7 @@ pub(super) fn start_packet_observer(
         drop(flow);
 
         for observed in batch {
-            on_observation(&lab, &wire, &mut observer, observed);
+            on_observation(&lab, &wire, &mut observer, &mut last_commit, observed);
         }
     })
 }
@@ -121,6 +117,7 @@ fn on_observation(
     lab: &Ensemble,
     wire: &PacketObserverState,
     observer: &mut ElectionEventInferrer,
+    last_commit: &mut LastCommit,
     observed: &Observation,
 ) {
     let from = NodeId::from_index(observed.from);
@@ -161,38 +158,15 @@ fn on_observation(
         }
     }
 
-    track_broadcast(lab, wire, observed);
+    if let Some(zxid) = last_commit.observe(observed) {
+        let kind = LabEventKind::LastCommit { zxid };
+        (lab.event_log).push(observed.at_us, None, EventSource::Wire, kind);
+    }
     for (at_us, node, kind) in observer.on_observation(observed, pid) {
         if matches!(kind, LabEventKind::LeaderElected { .. }) {
-            let pause = wire.broadcast().on_elected(at_us, node);
-            if let Some(pause) = pause {
-                lab.offer_write_pause(&pause, EventSource::Wire);
-            }
+            *last_commit = LastCommit::of_leader(node);
         }
         lab.record(at_us, node, EventSource::Wire, kind);
-    }
-}
-
-/// Records the write pause that a packet ends, and the last commit before an election.
-fn track_broadcast(lab: &Ensemble, wire: &PacketObserverState, observed: &Observation) {
-    let link = || match lab.net.links() {
-        Some(emulator) => LinkState {
-            faults: *emulator.matrix().link(observed.from, observed.to),
-            since_us: emulator.changed_us(),
-        },
-        None => LinkState::default(),
-    };
-    let pause = wire.broadcast().observe(observed, link);
-    if let Some(pause) = pause {
-        lab.offer_write_pause(&pause, EventSource::Wire);
-    }
-
-    if matches!(observed.what, ObservationKind::Vote(_)) {
-        let last_commit = wire.broadcast().take_last_commit();
-        if let Some(zxid) = last_commit {
-            let kind = LabEventKind::LastCommit { zxid };
-            (lab.event_log).push(observed.at_us, None, EventSource::Wire, kind);
-        }
     }
 }
 

@@ -13,7 +13,6 @@ use std::thread::JoinHandle;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
-use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, LabError};
 
 use super::capture::{self, CaptureReceiver, CaptureSender};
@@ -22,6 +21,7 @@ use super::dissect::{DecoderThread, MessageRule, Observation, Tap};
 use super::forwarder::Forwarder;
 use super::matrix::LinkMatrix;
 use super::proxy::StreamCarrier;
+use super::waits::WaitMeter;
 
 /// Packet counters of one link since the lab started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +51,7 @@ pub(super) struct LinkCounters {
     pub(super) dropped: AtomicU64,
     pub(super) held: AtomicU64,
     pub(super) first_delivery_after_heal_us: AtomicU64,
+    pub(super) last_quorum_data_us: AtomicU64,
 }
 
 /// State shared between the emulator thread and its [`Emulator`] handle.
@@ -59,6 +60,7 @@ pub(super) struct SharedState {
     pub(super) commands: Mutex<Commands>,
     pub(super) has_commands: AtomicBool,
     pub(super) wake: EventFd,
+    pub(super) waits: Arc<WaitMeter>,
     /// Indexed by link number. Grows when endpoints are added.
     pub(super) counters: Mutex<Vec<Arc<LinkCounters>>>,
 }
@@ -110,6 +112,7 @@ impl LinkCounters {
             &self.dropped,
             &self.held,
             &self.first_delivery_after_heal_us,
+            &self.last_quorum_data_us,
         ] {
             count.store(0, Ordering::Relaxed);
         }
@@ -142,8 +145,6 @@ pub struct Emulator {
     shared: Arc<SharedState>,
     /// Most recently requested link matrix.
     matrix: Mutex<Arc<LinkMatrix>>,
-    /// When that matrix was requested, on the monotonic clock.
-    changed_us: AtomicU64,
     thread: Option<JoinHandle<()>>,
     /// Thread that decodes the traffic between servers.
     dissector: Mutex<Option<DecoderThread>>,
@@ -167,6 +168,7 @@ impl Emulator {
         devices: Vec<Device>,
         nodes: &[Ipv4Addr],
         carrier: Option<StreamCarrier>,
+        waits: Arc<WaitMeter>,
         seed: u64,
     ) -> Result<Self, LabError> {
         let context = || "cannot start the emulator".to_owned();
@@ -174,6 +176,7 @@ impl Emulator {
         let flags = EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK;
         let shared = Arc::new(SharedState {
             commands: Mutex::default(),
+            waits,
             has_commands: AtomicBool::new(false),
             wake: EventFd::from_value_and_flags(0, flags).doing(context)?,
             counters: Mutex::new(new_counters(endpoint_count * endpoint_count)),
@@ -195,7 +198,6 @@ impl Emulator {
         Ok(Self {
             shared,
             matrix: Mutex::new(matrix),
-            changed_us: AtomicU64::new(0),
             thread: Some(thread),
             dissector: Mutex::default(),
         })
@@ -318,12 +320,6 @@ impl Emulator {
         Arc::clone(&self.locked_matrix())
     }
 
-    /// Returns the monotonic time of the last request to change a link.
-    #[must_use]
-    pub fn changed_us(&self) -> u64 {
-        self.changed_us.load(Ordering::Relaxed)
-    }
-
     /// Changes the links atomically. The returned channel yields the monotonic time at which the
     /// change took effect.
     ///
@@ -346,7 +342,6 @@ impl Emulator {
         let mut matrix = LinkMatrix::clone(&current);
         let node = change(&mut matrix);
         *current = Arc::new(matrix);
-        self.changed_us.store(now_us(), Ordering::Relaxed);
         let mut commands = self.shared.commands();
         commands.matrix = Some(Arc::clone(&current));
         commands.endpoint_commands.extend(node);
@@ -368,6 +363,23 @@ impl Emulator {
             held: counter.held.load(Ordering::Relaxed),
             first_us: counter.first_delivery_after_heal_us.load(Ordering::Relaxed),
         }
+    }
+
+    /// Returns the monotonic time since which two servers have both received data from each other on
+    /// the quorum port, or 0 if they never have.
+    #[must_use]
+    pub fn last_contact_us(&self, first: usize, second: usize) -> u64 {
+        let last_us = |from, to| {
+            let number = self.matrix().link_number(from, to);
+            (self.shared.counters()[number].last_quorum_data_us).load(Ordering::Relaxed)
+        };
+        last_us(first, second).min(last_us(second, first))
+    }
+
+    /// Returns the meter of the clients' waits.
+    #[must_use]
+    pub fn waits(&self) -> &Arc<WaitMeter> {
+        &self.shared.waits
     }
 
     fn locked_matrix(&self) -> MutexGuard<'_, Arc<LinkMatrix>> {

@@ -18,7 +18,7 @@ use zklab_base::clock::now_us;
 use super::capture::{CaptureSender, Disposition};
 use super::checksum::{self, VIRTIO_HEADER};
 use super::device::Device;
-use super::dissect::{ReleasedFrame, Tap, TapAction};
+use super::dissect::{ClientTap, ReleasedFrame, Tap, TapAction, has_quorum_data};
 use super::emulator::{EndpointCommand, LinkCounters, RuleCommand, SharedState};
 use super::link::{Delivery, Link, LinkFaults, PacketAction};
 use super::matrix::{FIRST_NON_NODE_ENDPOINT, LinkMatrix};
@@ -106,6 +106,7 @@ pub(super) struct Forwarder {
     next_tie_breaker: u64,
     spare: Vec<Vec<u8>>,
     tap: Option<Tap>,
+    clients: ClientTap,
     captures: Vec<CaptureSender>,
     started: Instant,
 }
@@ -114,6 +115,7 @@ impl Forwarder {
     /// Creates a forwarder without endpoints.
     pub(super) fn new(seed: u64, matrix: Arc<LinkMatrix>, shared: Arc<SharedState>) -> Self {
         Self {
+            clients: ClientTap::new(Arc::clone(&shared.waits)),
             shared,
             seed,
             counters: Vec::new(),
@@ -455,6 +457,7 @@ impl Forwarder {
             for (from, to, frame) in [(from, to, to_receiver), (to, from, to_sender)] {
                 // If the device is not writable, the RST is lost like any other packet.
                 self.write_to_endpoint(to, &frame);
+                self.clients.on_delivered(from, to, &frame);
                 self.capture(from, to, Disposition::Made, &frame);
             }
         }
@@ -501,6 +504,7 @@ impl Forwarder {
         let Some(to) = self.destination_endpoint(frame).filter(|to| *to != from) else {
             return;
         };
+        self.clients.on_sent(from, to, frame);
         self.send(self.matrix.link_number(from, to), to, frame);
     }
 
@@ -648,8 +652,14 @@ impl Forwarder {
         }
         self.capture_on_link(number, disposition, frame);
         self.connections[number].record(frame);
+        let (from, _) = self.matrix.ends(number);
+        self.clients.on_delivered(from, to, frame);
+
         let counter = &self.counters[number];
         counter.sent.fetch_add(1, Ordering::Relaxed);
+        if has_quorum_data(frame) {
+            (counter.last_quorum_data_us).store(now_us(), Ordering::Relaxed);
+        }
         if std::mem::take(&mut self.link_awaits_first_delivery[number]) {
             counter
                 .first_delivery_after_heal_us
@@ -719,6 +729,7 @@ mod tests {
             (node, Device::Tun(device.into()))
         });
         let shared = Arc::new(SharedState {
+            waits: Arc::default(),
             commands: Commands::default().into(),
             has_commands: true.into(),
             wake: EventFd::new().unwrap(),

@@ -27,6 +27,7 @@ mod rtnetlink;
 mod sock_diag;
 mod system;
 mod tcp_state;
+pub mod waits;
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

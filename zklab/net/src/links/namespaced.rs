@@ -146,7 +146,7 @@ impl NamespacedNetwork {
             nodes: nodes.to_vec(),
             port_forwarder: None,
             app_ports: Mutex::default(),
-            emulator: Emulator::start(devices, &addresses, None, seed)?,
+            emulator: Emulator::start(devices, &addresses, None, Arc::default(), seed)?,
             namespaces: Arc::new(namespaces),
             runtime: Handle::try_current().ok(),
             subnet,
@@ -172,7 +172,8 @@ impl NamespacedNetwork {
                 to: to.into(),
             })
         };
-        let forwarder = PortForwarder::start(ports, &addresses, Arc::new(dial), None)?;
+        let waits = Arc::clone(self.emulator.waits());
+        let forwarder = PortForwarder::start(ports, &addresses, Arc::new(dial), None, waits)?;
         self.port_forwarder = Some(forwarder);
         Ok(())
     }

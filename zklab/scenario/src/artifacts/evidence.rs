@@ -39,7 +39,9 @@ impl RunEvidence {
             dir: dir.to_owned(),
             facts,
             canaries,
-            events: events.collect::<Result<_, _>>()?,
+            events: events
+                .filter_map(Result::transpose)
+                .collect::<Result<_, _>>()?,
             schedule: read_values(dir, "schedule.ndjson")?,
             samples: read_values(dir, "samples.ndjson")?,
         })

@@ -63,7 +63,8 @@ impl RunData {
         } = SavedRecord::read(dir)?.with_command_output(dir);
         let mut notes = Vec::new();
 
-        let mut events = read_lines(dir, "events.ndjson", upgrade::event, &mut notes);
+        let events = read_lines(dir, "events.ndjson", upgrade::event, &mut notes);
+        let mut events = Vec::from_iter(events.into_iter().flatten());
         events.sort_by_key(|event| event.t_us);
         let mut actions: Vec<ScheduleLine> =
             read_lines(dir, "schedule.ndjson", serde_json::from_value, &mut notes);
@@ -156,19 +157,14 @@ impl RunData {
         facts
     }
 
-    /// Returns the `max_count` longest write gaps of at least `min_us`, in time order.
+    /// Returns the longest write pause if it lasts at least `min_us`. For a run without an account,
+    /// returns the `max_count` longest gaps between writes, in time order.
     #[must_use]
     pub fn longest_write_gaps(&self, min_us: u64, max_count: usize) -> Vec<WriteGap> {
         if let Some(account) = &self.run.account {
-            let of_steps = account.steps().flat_map(|step| &step.write_pause_us);
-            let mut pauses = Vec::from_iter(of_steps.chain(&account.longest_write_pause_us));
-            pauses.retain(|pause| length_us(pause) >= min_us);
-            pauses.sort_by_key(|pause| (std::cmp::Reverse(length_us(pause)), pause.start));
-            pauses.dedup();
-            pauses.truncate(max_count);
-            pauses.sort_by_key(|pause| pause.start);
-
-            let gaps = pauses.iter().map(|pause| WriteGap {
+            let pause = account.longest_write_pause_us.iter();
+            let pause = pause.filter(|pause| length_us(pause) >= min_us);
+            let gaps = pause.map(|pause| WriteGap {
                 from_us: pause.start,
                 to_us: pause.end,
             });

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use zklab_base::event::fault_outcome::{DiskEffect, FaultOutcome};
 use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
+use zklab_ensemble::account::Account;
 use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::fault::syntax::split_step;
 use zklab_ensemble::node::Settings;
@@ -155,10 +156,34 @@ fn limit_numbers(wanted: &str, got: &str) -> Option<LimitNumbers> {
     })
 }
 
-/// Converts one object of `events.ndjson`.
-pub fn event(mut value: Value) -> serde_json::Result<LabEvent> {
+/// Converts one object of `events.ndjson`. Returns `None` for what release 0.9 and earlier inferred
+/// from heartbeats and proposals, whose results are in the run's own account.
+pub fn event(mut value: Value) -> serde_json::Result<Option<LabEvent>> {
+    let is_inferred = match value["kind"].as_str() {
+        Some("link.contact" | "link.unobserved") => true,
+        Some("link.silent") => !value["node"].is_null(),
+        _ => false,
+    };
+    if is_inferred {
+        return Ok(None);
+    }
+
     complete_fault(&mut value);
-    serde_json::from_value(value)
+    serde_json::from_value(value).map(Some)
+}
+
+/// Returns a run's own account if it has other definitions than the current ones. Its events do not
+/// yield the same figures, so the run would not keep its verdict.
+pub fn own_account(record: &RunRecord) -> Option<&Account> {
+    (record.account.as_ref()).filter(|account| account.v < Account::VERSION)
+}
+
+/// Completes a run's own account. Release 0.8 did not save the time to converge there.
+pub(crate) fn complete_account(own: &Account, computed: &Account) -> Account {
+    Account {
+        convergence_us: own.convergence_us.or(computed.convergence_us),
+        ..own.clone()
+    }
 }
 
 /// Adds a fault's kind, and the result of a power cut, to an event that has them only as text.

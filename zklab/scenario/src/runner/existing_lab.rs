@@ -389,9 +389,7 @@ pub(crate) fn current_state_events(past: Vec<LabEvent>) -> Vec<LabEvent> {
                     )
                 });
             }
-            LabEventKind::LabStarted { .. }
-            | LabEventKind::LinksUnobserved
-            | LabEventKind::WritesUnmeasured { .. } => {}
+            LabEventKind::LabStarted { .. } | LabEventKind::WaitsUnmeasured { .. } => {}
             LabEventKind::LinksCut { .. } => {
                 current.retain(|other| !matches!(other.kind, LabEventKind::LinksCut { .. }));
             }

@@ -15,6 +15,7 @@ use crate::artifacts::evidence::RunEvidence;
 use crate::artifacts::facts::{LabPlace, RunFacts, TreeComparison};
 use crate::artifacts::record::LoadRecord;
 use crate::artifacts::recovery::Recovery;
+use crate::artifacts::upgrade;
 use crate::spec::expect::{Expectations, TAKEOVER_MAX};
 use crate::spec::limit_table::{Measurements, TimesByPath};
 
@@ -32,6 +33,7 @@ impl RunFigures {
         clients: &ClientExperience,
         rules: &OutageRules,
         limits: &Expectations,
+        own_account: Option<&Account>,
     ) -> Self {
         let facts = &run.facts;
         let canaries = run.canaries.as_ref();
@@ -40,8 +42,11 @@ impl RunFigures {
         let mut account = account::of_run(facts, &run.account_events(), pauses);
         account.unexplained_pause_us =
             find_unexplained_pause(facts, &account, &pauses.of_writers, rules);
+        if let Some(own) = own_account {
+            account = upgrade::complete_account(own, &account);
+        }
 
-        // The packets show only long waits, so they cannot confirm a limit by themselves.
+        // `kill-leader` and a restart measure only their own pauses, which cannot confirm a limit.
         let longest_pause = account.longest_write_pause_us.as_ref();
         let longest_pause = longest_pause.filter(|_| !pauses.reported.is_empty());
 

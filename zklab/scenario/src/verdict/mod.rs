@@ -42,7 +42,7 @@ use crate::artifacts::evidence::RunEvidence;
 use crate::artifacts::facts::{self, EarlyEnd, RunFacts};
 use crate::artifacts::omission::Omission;
 use crate::artifacts::record::{RunRecord, Verdict};
-use crate::artifacts::upgrade::RunFormat;
+use crate::artifacts::upgrade::{self, RunFormat};
 use crate::spec::checks;
 use crate::spec::limit_table::{Limit, WriterEffect};
 use crate::spec::limits::ScenarioLimits;
@@ -134,7 +134,7 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     };
     let rules = OutageRules::new(facts, &run.events);
     let expect = limits.expect.for_server(facts.has_apache());
-    let figures = RunFigures::new(run, &clients, &rules, &expect);
+    let figures = RunFigures::new(run, &clients, &rules, &expect, upgrade::own_account(record));
 
     limits::check_limits(&expect, &figures.measured, facts, &mut findings);
     limits::check_final_steps(facts, &limits, &mut findings);

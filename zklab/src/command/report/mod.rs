@@ -96,6 +96,7 @@ fn report_running_lab(context: &Context, args: &ReportArgs) -> Result<Exit, LabE
         let (run, file) = (&lab.run, file.display().to_string());
         out.json(&json!({
             "v": 1, "cmd": "report", "lab": context.lab, "html": file, "account": run.account,
+            "timeline": account::timeline_json(run),
         }));
         if !args.md {
             print_lab_account(out, run);
@@ -111,13 +112,20 @@ fn print_lab_account(out: &Printer, run: &RunRecord) {
     };
     let count = run.nodes + run.observers;
     let uptime = format_uptime(run.ms as u64);
-    let mut title = format!("{}: {count} × {}, up {uptime}", run.name, run.server);
-    title.extend(account.describe_settings().map(|text| format!(", {text}")));
+    let title = format!("{}: {count} × {}, up {uptime}", run.name, run.server);
+    out.line(&out.wrap(&title, 2));
+    if account
+        .settings
+        .as_ref()
+        .is_some_and(|settings| !settings.is_empty())
+    {
+        account::print_settings(out, account);
+    }
 
-    for line in [title, account.summary(), format!("now: {}", run.message)] {
+    for line in [account.summary(), format!("now: {}", run.message)] {
         out.line(&out.wrap(&line, 2));
     }
-    account::print_steps(out, account, RowStyle::of_terminal(out, run));
+    account::print_timeline(out, account, RowStyle::of_terminal(out, run));
 }
 
 /// Writes the running lab's report, opened at the election of `epoch`.
@@ -264,6 +272,7 @@ fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), La
     context.out.json(&json!({
         "v": 1, "cmd": "report", "run": folder.dir.display().to_string(), "verdict": run.verdict,
         "rule": run.rule_name(), "message": run.message, "html": name, "account": run.account,
+            "timeline": account::timeline_json(run),
     }));
 
     let paint = context.out.paint;
@@ -294,14 +303,14 @@ fn print_run_account(out: &Printer, run: &RunRecord) {
     };
     match FailureAccount::of(run) {
         Some(failure) => out.line(&format!("{}\n", failure.terminal_lines(out, 0).join("\n"))),
-        None => (account.describe_settings().iter()).for_each(|text| out.line(&out.wrap(text, 2))),
+        None => account::print_settings(out, account),
     }
 
     out.line(&out.wrap(&account.summary(), 2));
     if let Some(recovery) = &run.recovery {
         out.line(&out.wrap(&recovery.describe_convergence(), 2));
     }
-    account::print_steps(out, account, RowStyle::of_terminal(out, run));
+    account::print_timeline(out, account, RowStyle::of_terminal(out, run));
 }
 
 fn compare_runs(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {

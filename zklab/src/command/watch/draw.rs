@@ -1,12 +1,13 @@
 //! Renders the live view: one scrolling lane per node, the active faults, two plots on the same
-//! time axis, the account's last step, the last election, recent events and the keys. Every state
-//! has its own glyph, so the view also works without color.
+//! time axis, the last election, the end of the timeline or of the events, and the keys. Every
+//! state has its own glyph, so the view also works without color.
 
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
 use zklab_base::event::{FaultKind, LabEventKind};
-use zklab_base::time_text::format_ms;
+use zklab_base::time_text::{format_exact_offset, format_ms, format_offset};
+use zklab_ensemble::account::LineKind;
 use zklab_ensemble::cluster::status::{NodeStatus, Status};
 
 use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};
@@ -22,9 +23,6 @@ const MIN_SIZE: (u16, u16) = (60, 16);
 const PLOT_ROWS: u16 = 3;
 /// Number of rows used by everything except the lanes and the events.
 const FIXED_ROWS: u16 = 12;
-
-/// Number of rows that the record of an election leaves for the events.
-const EVENT_ROWS_MIN: u16 = 2;
 
 /// Text writer that clips at the edges of its area.
 struct Painter<'b> {
@@ -95,15 +93,15 @@ pub(super) fn draw_screen(screen: &ViewModel, area: Rect, buffer: &mut Buffer) {
 
     let top = y + 1 + 2 * PLOT_ROWS;
     let bottom = area.height - 2;
-    let election = screen.last_election();
-    let election = election.map(|(t_us, record)| (*t_us, record.lines()));
-    let top = [screen.last_step(), election]
-        .iter()
-        .flatten()
-        .fold(top, |top, (t_us, lines)| {
-            draw_paragraph(&mut pen, *t_us, lines, top, bottom - EVENT_ROWS_MIN)
-        });
-    recent_events(&mut pen, screen, top, bottom);
+    // The last election gets up to half of the remaining rows.
+    let middle = top + bottom.saturating_sub(top) / 2;
+    let top = screen.last_election().map_or(top, |(t_us, record)| {
+        draw_paragraph(&mut pen, *t_us, &record.lines(), top, middle)
+    });
+    match screen.shows_events {
+        true => recent_events(&mut pen, screen, top, bottom),
+        false => timeline(&mut pen, screen, top, bottom),
+    }
     footer(&mut pen, screen, bottom);
     if screen.help {
         help(&mut pen);
@@ -395,6 +393,35 @@ fn latencies(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
     }
 }
 
+/// Draws as many of the timeline's last lines as fit.
+fn timeline(pen: &mut Painter<'_>, screen: &ViewModel, top: u16, bottom: u16) {
+    let mut rows = Vec::new();
+    for line in &screen.timeline {
+        let style = if line.kind == LineKind::Step {
+            bold()
+        } else {
+            plain()
+        };
+        let mut time = format_offset(line.at_us());
+        for text in wrap(pen, &line.text) {
+            rows.push((std::mem::take(&mut time), text, style));
+        }
+    }
+
+    let hidden = rows.len().saturating_sub(bottom.saturating_sub(top).into());
+    for (y, (time, text, style)) in (top..).zip(&rows[hidden..]) {
+        pen.write_text(1, y, time, dim());
+        pen.write_text(11, y, text, *style);
+    }
+}
+
+/// Breaks a text into the rows that fit beside a time.
+fn wrap(pen: &Painter<'_>, text: &str) -> Vec<String> {
+    let options = textwrap::Options::new(usize::from(pen.area.width) - 13);
+    let parts = textwrap::wrap(text, options.subsequent_indent("  "));
+    parts.into_iter().map(String::from).collect()
+}
+
 fn recent_events(pen: &mut Painter<'_>, screen: &ViewModel, top: u16, bottom: u16) {
     let rows = usize::from(bottom.saturating_sub(top));
     let edge = screen.right_edge_us();
@@ -405,17 +432,13 @@ fn recent_events(pen: &mut Painter<'_>, screen: &ViewModel, top: u16, bottom: u1
         .filter(|event| !frozen || event.t_us <= edge);
     let events: Vec<_> = events.rev().take(rows).collect();
     for (y, event) in (top..).zip(events.into_iter().rev()) {
-        pen.write_text(1, y, &format_time(event.t_us), dim());
+        pen.write_text(1, y, &format_exact_offset(event.t_us), dim());
         let node = event.node.map_or("–".to_owned(), |node| node.to_string());
         pen.write_text(11, y, &node, bold());
         let kind = event.kind_name();
         let x = pen.write_text(15, y, &format!("{kind:<18}"), event_style(&event.kind));
         pen.write_text(x + 1, y, &events::describe(&event.kind), plain());
     }
-}
-
-fn format_time(t_us: u64) -> String {
-    format!("+{}.{:03}", t_us / 1_000_000, t_us / 1000 % 1000)
 }
 
 /// Draws a time and its lines from row `top`, and returns the row after them. If the lines would
@@ -430,21 +453,16 @@ fn draw_paragraph(
     if top >= bottom {
         return top;
     }
-    let width = usize::from(pen.area.width) - 13;
-    let wrap = |line: &String| {
-        let parts = textwrap::wrap(line, textwrap::Options::new(width).subsequent_indent("  "));
-        Vec::from_iter(parts.into_iter().map(String::from))
-    };
-    let mut lines = Vec::from_iter(lines.iter().flat_map(wrap));
+    let mut lines = Vec::from_iter(lines.iter().flat_map(|line| wrap(pen, line)));
     let rows = usize::from(bottom - top);
     if lines.len() > rows {
         lines.truncate(rows);
         lines[rows - 1].push_str(" …");
     }
-    pen.write_text(1, top, &format_time(t_us), dim());
+    pen.write_text(1, top, &format_offset(t_us), dim());
     let mut y = top;
     for line in lines {
-        pen.write_text(11, y, &line, bold());
+        pen.write_text(11, y, &line, dim());
         y += 1;
     }
     y
@@ -499,6 +517,7 @@ fn footer(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
         ("h", "heal"),
         ("↑↓", "select"),
         ("space", "freeze"),
+        ("e", "events"),
         ("s", "save"),
         ("l", "leader"),
     ];
@@ -513,7 +532,7 @@ fn footer(pen: &mut Painter<'_>, screen: &ViewModel, y: u16) {
     }
 }
 
-const HELP: [(&str, &str); 13] = [
+const HELP: [(&str, &str); 14] = [
     ("k", "kill the node, or start it if it is down"),
     ("p", "pause the node (SIGSTOP), or resume it"),
     ("i", "isolate the node from all other nodes"),
@@ -524,6 +543,7 @@ const HELP: [(&str, &str); 13] = [
     ("esc", "clear the selection"),
     ("+ -", "zoom in, zoom out"),
     ("space", "freeze or unfreeze the display"),
+    ("e", "show the raw events, or the timeline again"),
     ("s", "save your actions as a scenario (TOML)"),
     ("q", "quit; the lab keeps running"),
     ("█ ▆ ▃", "leader, follower, observer; red: active fault"),

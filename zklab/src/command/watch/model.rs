@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind, Role};
-use zklab_ensemble::account::{Account, IncidentStep};
+use zklab_ensemble::account::TimelineLine;
 use zklab_ensemble::cluster::status::{NodeState, NodeStatus, Status};
 use zklab_ensemble::supervisor::protocol::LabInfo;
 
@@ -124,8 +124,10 @@ pub(super) struct ViewModel {
     pub(super) events: VecDeque<LabEvent>,
     /// The results of recent elections with their times, oldest first.
     elections: VecDeque<(u64, ElectionRecord)>,
-    /// The lab's account, which stays unchanged while the view is frozen.
-    account: Account,
+    /// The lab's timeline, which stays unchanged while the view is frozen.
+    pub(super) timeline: Vec<TimelineLine>,
+    /// Whether the raw events take the place of the timeline.
+    pub(super) shows_events: bool,
     /// Write throughput samples, oldest first.
     pub(super) write_rate_samples: VecDeque<WriteRateSample>,
     last_zxid: Option<(u64, i64)>,
@@ -151,7 +153,8 @@ impl ViewModel {
             status: None,
             events: VecDeque::new(),
             elections: VecDeque::new(),
-            account: Account::default(),
+            timeline: Vec::new(),
+            shows_events: false,
             write_rate_samples: VecDeque::new(),
             last_zxid: None,
             probe_samples: VecDeque::new(),
@@ -184,32 +187,6 @@ impl ViewModel {
         let is_live = self.view_frozen_at_us.is_none();
         let mut elections = self.elections.iter();
         elections.rfind(|(t_us, _)| is_live || *t_us <= self.right_edge_us())
-    }
-
-    /// Returns the step of the account whose outage, election or catch-up came last, with its lines.
-    pub(super) fn last_step(&self) -> Option<(u64, Vec<String>)> {
-        let last_change_us = |step: &&IncidentStep| {
-            let catch_ups = step.catch_ups.iter().map(|one| one.to_us);
-            let ends = catch_ups.chain(step.outages.iter().map(|outage| outage.to_us));
-            ends.map(|end_us| end_us.unwrap_or(u64::MAX))
-                .fold(step.at_us, u64::max)
-        };
-        let step = self.account.steps().max_by_key(last_change_us)?;
-
-        // The paragraph of the last election describes that one.
-        let mut step = step.clone();
-        let described = self.last_election().map(|(_, record)| record.epoch);
-        (step.elections).retain(|election| {
-            Some(election.epoch) != described || election.lost_history.is_some()
-        });
-
-        let mut lines = vec![step.heading()];
-        lines.extend(
-            step.findings(self.account.end_us)
-                .iter()
-                .map(|line| format!("  {line}")),
-        );
-        Some((step.at_us, lines))
     }
 
     /// Returns the time that one column covers.
@@ -258,7 +235,10 @@ impl ViewModel {
                 };
                 self.show_message(now_us, text, ok);
             }
-            Update::Account(account) if self.view_frozen_at_us.is_none() => self.account = *account,
+            Update::Account(account) if self.view_frozen_at_us.is_none() => {
+                self.timeline = account.timeline();
+                self.timeline.retain(|line| !line.is_detail);
+            }
             Update::Account(_) | Update::Ended(_) => {}
         }
     }
@@ -410,6 +390,7 @@ impl ViewModel {
                     None => Some(self.now_us),
                 };
             }
+            KeyCode::Char('e') => self.shows_events = !self.shows_events,
             KeyCode::Char('l') => self.selected = self.leader(),
             KeyCode::Esc => self.selected = None,
             KeyCode::Up => self.move_selection(-1),
@@ -496,8 +477,7 @@ fn is_shown_in_event_list(event: &LabEvent) -> bool {
                 | LabEventKind::FirstCommit { .. }
                 | LabEventKind::WriteAcked { .. }
                 | LabEventKind::WritePause { .. }
-                | LabEventKind::WritesUnmeasured { .. }
-                | LabEventKind::LinksUnobserved
+                | LabEventKind::WaitsUnmeasured { .. }
                 | LabEventKind::LastCommit { .. }
                 | LabEventKind::CatchUpGoal { .. }
                 | LabEventKind::NodeZxid { .. }

@@ -68,6 +68,16 @@ fn sample_model() -> ViewModel {
     let mut screen = ViewModel::new(&info());
     add_startup(&mut screen);
     add_failover(&mut screen);
+
+    let steps = json!([{"at_us": 4_500_000, "what": "kill leader (n5)", "is_active": true,
+        "outages": [{"from_us": 4_500_000, "to_us": 4_528_000}],
+        "elections": [{"at_us": 4_528_000, "epoch": 2, "leader": "n4"}]}]);
+    let account = json!({"incidents": [{"from_us": 4_500_000, "steps": steps}],
+        "waits": [{"node": "n5", "from_us": 4_500_000, "to_us": 4_700_000}]});
+    screen.apply(
+        START_US,
+        Update::Account(serde_json::from_value(account).unwrap()),
+    );
     add_faults(&mut screen);
     screen.tick(START_US + 10_000_000);
     screen
@@ -250,6 +260,7 @@ fn view_matches_golden_files() {
 #[test]
 fn last_election_stays_on_the_screen_in_reading_order() {
     let mut screen = sample_model();
+    type_(&mut screen, 'e');
     let result = json!({"kind": "election.result", "leader": "n4", "epoch": 2, "previous_epoch": 1,
         "fault": "the leader n5 was killed (k1)", "candidates": [{"id": "n4"}],
         "absent": [["n5", "down"]], "catch_ups": []});
@@ -285,6 +296,7 @@ fn last_election_stays_on_the_screen_in_reading_order() {
 #[test]
 fn frozen_view_does_not_change() {
     let mut screen = sample_model();
+    type_(&mut screen, 'e');
     type_(&mut screen, ' ');
     let frozen = render(&screen, 100, 30);
     screen.tick(START_US + 15_000_000);

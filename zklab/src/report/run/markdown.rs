@@ -162,14 +162,11 @@ fn account_text(account: &Account, style: RowStyle) -> String {
     text
 }
 
-/// Renders the rows of an account as a nested list.
+/// Renders the rows of an account as a list.
 fn list(rows: &[AccountRow]) -> String {
     let mut text = String::new();
     for row in rows {
-        text += &format!("- {}: {}\n", row.time, cell(&row.heading));
-        for (time, finding) in &row.findings {
-            text += &format!("  - {time}: {}\n", cell(finding));
-        }
+        text += &format!("- {}: {}\n", row.time, cell(&row.text));
     }
     text
 }

@@ -19,9 +19,7 @@ impl RecordedLab {
     fn join_lines(&self) -> Vec<String> {
         let mut account = self.account();
         account.set_init_limits(|_, _| Some(2_000_000));
-        let lines = account
-            .steps()
-            .flat_map(|step| step.findings(account.end_us));
+        let lines = account.timeline().into_iter().map(|line| line.text);
         lines.filter(|line| line.contains("join")).collect()
     }
 }
@@ -50,14 +48,13 @@ fn each_attempt_is_related_to_init_limit() {
         );
         lab.begin_snap(5000, 1);
 
-        let abandoned = "n1 abandoned an attempt to join the leader (SNAP) after 2100 ms; initLimit \
-                         is 2000 ms; reason: timed out";
-        let pending =
-            "n1 has been joining the leader (SNAP) for 55.0 s so far; initLimit is 2000 ms";
+        let abandoned = "n1 abandoned an attempt to join the leader (SNAP) after 2.1 s; initLimit \
+                         is 2 s; reason: timed out";
+        let pending = "n1 has been joining the leader (SNAP) for 55 s so far; initLimit is 2 s";
         assert_eq!(lab.join_lines(), [abandoned, pending]);
 
         lab.serve(5100, 1, "follower", 1);
-        let joined = "n1 joined the leader (SNAP) in 100 ms; initLimit is 2000 ms";
+        let joined = "n1 joined the leader (SNAP) in 100 ms; initLimit is 2 s";
         assert_eq!(lab.join_lines(), [abandoned, joined]);
     }
 }
@@ -105,12 +102,15 @@ fn open_outage_quotes_the_last_reported_warning() {
     lab.kill(1000, 3);
 
     let quote = "most frequent warning, from n1 n2: handshake failed";
-    assert_eq!(lab.lines()[1..], ["no quorum for 59.0 s so far", quote]);
+    assert_eq!(lab.lines()[1..], ["no quorum for 59 s so far", quote]);
 
     lab.elect(4000, 2, &[2, 1]);
-    assert!(!lab.lines().join("").contains("warning"));
-    let complete = lab.account().incidents[0].steps[0].timed_findings(0, true);
-    assert!(complete.iter().any(|finding| finding.text == quote));
+    let lines = lab.account().timeline();
+    assert!(
+        lines
+            .iter()
+            .any(|line| line.text == quote && line.is_detail)
+    );
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Tests of the account on constructed events. `scripts/checks/accounts` tests it on real labs.
 
-mod causes;
 mod joins;
+mod outages;
+mod timeline;
 
 use serde_json::{Value, json};
 use zkd_proto::prng::Prng;
@@ -123,9 +124,9 @@ impl RecordedLab {
     }
 
     fn lines(&self) -> Vec<String> {
-        let account = self.account();
-        let lines = |step: &IncidentStep| [vec![step.heading()], step.findings(account.end_us)];
-        account.steps().flat_map(lines).flatten().collect()
+        let lines = self.account().timeline().into_iter();
+        // The first line is that of the first leader.
+        lines.skip(1).map(|line| line.text).collect()
     }
 
     fn outages_ms(&self) -> Vec<Range<u64>> {
@@ -155,9 +156,8 @@ fn failover_is_one_incident_until_the_old_leader_has_caught_up() {
 
     let expected = [
         "kill n3",
-        "no quorum for 116 ms; write pause 183 ms",
-        "n2 leads epoch 2",
-        "n1 caught up 1.0 ms after the quorum's return; the means were not observed",
+        "n2 leads epoch 2, after 116 ms without a quorum",
+        "n1 caught up 1 ms after the quorum's return; the means were not observed",
         "start n3",
         "n3 caught up in 500 ms: DIFF, 265 transactions",
     ];
@@ -165,11 +165,7 @@ fn failover_is_one_incident_until_the_old_leader_has_caught_up() {
     let account = lab.account();
     assert_eq!(account.incidents.len(), 1);
     assert_eq!(account.incidents[0].to_us, Some(5_500_000));
-    assert_eq!(
-        account.summary(),
-        "1 election since the start, epoch 1 → 2; no quorum once, for 116 ms; longest write pause \
-         183 ms"
-    );
+    assert_eq!(account.summary(), "1 election; no quorum for 116 ms");
 }
 
 #[test]
@@ -214,13 +210,15 @@ fn split_counts_from_the_fault_whether_the_servers_notice_it_or_not() {
 
         let (line, regain_us) = match notices {
             true => (
-                "no quorum for 16.2 s, of which 10.0 s until the servers noticed, regained 200 ms \
-                 after the last start or heal",
+                "n3 leads epoch 2, after 16.2 s without a quorum and 200 ms after the last start or heal",
                 200_000,
             ),
-            false => ("no quorum for 16.0 s", 0),
+            false => (
+                "the leader has a majority again, after 16 s without a quorum",
+                0,
+            ),
         };
-        assert_eq!(lab.lines()[1], line);
+        assert!(lab.lines().contains(&line.to_owned()), "{:?}", lab.lines());
         assert_eq!(lab.account().longest_quorum_regain_us(), Some(regain_us));
     }
 }
@@ -236,13 +234,13 @@ fn serving_follower_has_caught_up_only_at_the_zxid_of_the_heal() {
     lab.zxid(3002, 1, 10);
     lab.zxid(4000, 1, 49);
     assert_eq!(
-        lab.lines()[1],
-        "n1 still catching up, 57.0 s after the heal: kept serving, 40 transactions behind"
+        lab.lines()[2],
+        "n1 still catching up, 57 s after the heal: kept serving, 40 transactions behind"
     );
     assert_eq!(lab.account().caught_up_us, None);
 
     lab.zxid(13_000, 1, 50);
-    assert!(lab.lines()[1].starts_with("n1 caught up 10.0 s after the heal"));
+    assert!(lab.lines()[2].starts_with("n1 caught up 10 s after the heal"));
     assert_eq!(lab.account().caught_up_us, Some(13_000_000));
 }
 
@@ -287,7 +285,7 @@ fn follower_that_replaces_a_blocked_connection_has_caught_up_without_a_heal() {
     lab.leave(3000, 1);
     lab.serve(3200, 1, "follower", 1);
 
-    assert!(lab.lines()[1].starts_with("n1 caught up 200 ms after losing the leader"));
+    assert!(lab.lines()[2].starts_with("n1 caught up 200 ms after losing the leader"));
 }
 
 #[test]
@@ -389,7 +387,7 @@ fn period_leaves_out_what_ended_before_it() {
     assert!(
         account
             .summary()
-            .starts_with("2 elections since the start, epoch 3 → 5")
+            .starts_with("2 elections; no quorum 2 times")
     );
 }
 
@@ -424,13 +422,7 @@ fn shuffled_and_missing_events_cause_no_panic() {
         let mut builder = AccountBuilder::default();
         events.iter().for_each(|event| builder.observe(event));
         let account = builder.account(0..3_000_000);
-        for step in account.steps() {
-            assert!(
-                step.findings(account.end_us)
-                    .iter()
-                    .all(|line| !line.is_empty())
-            );
-        }
+        assert!(account.timeline().is_sorted_by_key(TimelineLine::at_us));
         assert!(
             account
                 .caught_up_us

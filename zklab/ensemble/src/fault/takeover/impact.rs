@@ -14,7 +14,7 @@ use crate::observe::ownership::is_selected;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultImpact {
-    /// The owner is killed, stopped, paused, expired, or cut off from the quorum.
+    /// The owner is killed, stopped, paused, expired, or kept away from the quorum.
     Disabling,
     /// The fault affects the owner's links or connection, and the owner may keep working.
     Partial,
@@ -114,6 +114,7 @@ impl FaultPeriod<'_> {
         match (&self.immediate_rule, &term.owner.app) {
             (Some(rule), _) if self.is_target_of(rule, term) => match rule.action {
                 ClientAction::Expire | ClientAction::Pause { .. } => FaultImpact::Disabling,
+                ClientAction::Disconnect if rule.outage_ms > 0 => FaultImpact::Disabling,
                 _ => FaultImpact::Partial,
             },
             (_, Some(app)) if what.is_of_network() => self.impact_of_links(app),

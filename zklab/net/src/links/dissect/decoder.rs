@@ -14,8 +14,8 @@ pub(super) const FLOWS_MAX: usize = 8192;
 /// Identifies a flow: one direction of one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) struct FlowKey {
-    pub(super) from: u8,
-    pub(super) to: u8,
+    pub(super) from: u16,
+    pub(super) to: u16,
     pub(super) from_port: u16,
     pub(super) to_port: u16,
 }
@@ -23,12 +23,22 @@ pub(super) struct FlowKey {
 impl FlowKey {
     /// Returns the key for a segment between the nodes with these indexes.
     pub(super) fn new(from: usize, to: usize, segment: &Segment) -> Self {
-        let narrow = |node: usize| u8::try_from(node).expect("a lab has at most 250 nodes");
+        let narrow = |node: usize| u16::try_from(node).expect("a lab has few endpoints");
         Self {
             from: narrow(from),
             to: narrow(to),
             from_port: segment.from_port,
             to_port: segment.to_port,
+        }
+    }
+
+    /// Returns the key of the opposite direction.
+    pub(super) fn reversed(self) -> Self {
+        Self {
+            from: self.to,
+            to: self.from,
+            from_port: self.to_port,
+            to_port: self.from_port,
         }
     }
 

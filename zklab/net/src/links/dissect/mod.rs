@@ -10,6 +10,7 @@
 //! The protocols are those of Apache ZooKeeper's `QuorumCnxManager`, `Learner` and
 //! `LearnerHandler`.
 
+mod client_tap;
 mod decoder;
 mod election;
 mod filter;
@@ -30,7 +31,9 @@ use std::str::FromStr;
 use zkd_proto::record::quorum::packet;
 use zklab_base::error::closest_match;
 
+pub(super) use self::client_tap::ClientTap;
 pub use self::rule::MessageRule;
+pub(super) use self::segment::has_quorum_data;
 pub use self::tap::REPORT_DELAY_MAX;
 pub(super) use self::tap::{DecoderThread, ReleasedFrame, Tap, TapAction};
 

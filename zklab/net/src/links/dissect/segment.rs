@@ -40,10 +40,31 @@ pub(super) struct Segment {
     end: usize,
 }
 
+/// Returns true if a frame has intact data of a connection between a leader and a learner.
+pub(in crate::links) fn has_quorum_data(frame: &[u8]) -> bool {
+    Segment::parse_tcp(frame).is_some_and(|segment| {
+        segment.has_port(QUORUM_PORT) && segment.len() > 0 && segment.has_valid_checksum(frame)
+    })
+}
+
 impl Segment {
     /// Parses the headers of a frame on the election or quorum port. Returns `None` for any other
     /// frame.
     pub(super) fn parse(frame: &[u8]) -> Option<Self> {
+        Self::parse_tcp(frame).filter(Self::is_between_servers)
+    }
+
+    /// Returns true if the segment is on the quorum port or the election port.
+    pub(super) fn is_between_servers(&self) -> bool {
+        self.has_port(QUORUM_PORT) || self.has_port(ELECTION_PORT)
+    }
+
+    fn has_port(&self, port: u16) -> bool {
+        self.from_port == port || self.to_port == port
+    }
+
+    /// Parses a TCP segment on any port.
+    pub(super) fn parse_tcp(frame: &[u8]) -> Option<Self> {
         let packet = frame.get(VIRTIO_HEADER..)?;
         let version_and_length = *packet.first()?;
         // Ignore all IP fragments: only the first has ports, and TCP sends none.
@@ -57,10 +78,6 @@ impl Segment {
         let u16_at = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
         let from_port = u16_at(0);
         let to_port = u16_at(2);
-        let is_server_port = |port| port == QUORUM_PORT || port == ELECTION_PORT;
-        if !is_server_port(from_port) && !is_server_port(to_port) {
-            return None;
-        }
 
         let payload_start = tcp_start + usize::from(header[12] >> 4) * 4;
         // The length in the IP header is 0 if the packet is too large for that field.

@@ -98,6 +98,7 @@ fn forward(
     let route = ForwardRoute {
         dial: Arc::clone(&forwarder.dial),
         programs: None,
+        server: None,
         target,
         is_client_port: false,
         status: port.status.subscribe(),

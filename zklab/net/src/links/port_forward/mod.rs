@@ -24,10 +24,12 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::id::NodeId;
 
 use super::gate::{GateState, GatedListener};
 use super::matrix::HOST_CLIENTS_ENDPOINT;
 use super::programs::ProgramTable;
+use super::waits::{MeteredConnection, WaitMeter};
 use super::{CLIENT_PORT, UnconnectedSocket, port_candidates};
 
 /// Size of the copy buffer for each direction of a connection.
@@ -120,6 +122,7 @@ pub struct PortForwarder {
     dial: Dialer,
     /// The programs that run on the host, but belong to another endpoint.
     programs: Option<Arc<ProgramTable>>,
+    waits: Arc<WaitMeter>,
     /// By node index.
     nodes: Mutex<BTreeMap<usize, ForwardedNode>>,
 }
@@ -154,6 +157,7 @@ impl PortForwarder {
         addresses: &[Ipv4Addr],
         dial: Dialer,
         programs: Option<Arc<ProgramTable>>,
+        waits: Arc<WaitMeter>,
     ) -> Result<Self, LabError> {
         let localhost = bind_localhost(request.localhost, addresses.len())?;
         let mut forwarder = Self {
@@ -162,6 +166,7 @@ impl PortForwarder {
             node_ports: Vec::new(),
             dial,
             programs,
+            waits,
             nodes: Mutex::default(),
         };
 
@@ -235,6 +240,7 @@ impl PortForwarder {
         let route = ForwardRoute {
             dial: Arc::clone(&self.dial),
             programs: self.programs.clone(),
+            server: Some((NodeId::from_index(index), Arc::clone(&self.waits))),
             target,
             is_client_port: target.port() == self.client_port(),
             status: node.status.subscribe(),
@@ -370,6 +376,8 @@ fn bind_node_addresses(
 struct ForwardRoute {
     dial: Dialer,
     programs: Option<Arc<ProgramTable>>,
+    /// The server that has the port, and the meter of its clients' waits.
+    server: Option<(NodeId, Arc<WaitMeter>)>,
     target: SocketAddrV4,
     is_client_port: bool,
     status: watch::Receiver<PortStatus>,
@@ -390,6 +398,10 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
         Some(programs) => programs.endpoint_of(&client).await,
         None => None,
     };
+
+    // The emulator measures the connections of the lab's applications.
+    let server = route.server.as_ref().filter(|_| from.is_none());
+    let metered = server.and_then(|(node, waits)| waits.open(*node));
     let from = from.unwrap_or(HOST_CLIENTS_ENDPOINT);
 
     let mut status = route.status;
@@ -415,13 +427,24 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
         let is_stale = now.host_failure_count != host_failures || redirect_of(now) != redirected_to;
         now.state == ForwardState::Broken || (is_stale && now.state == ForwardState::Open)
     };
+    let report = |record: fn(&MeteredConnection, &[u8])| {
+        let metered = metered.as_ref();
+        move |bytes: &[u8]| match metered {
+            Some(metered) if bytes.is_empty() => metered.close(),
+            Some(metered) => record(metered, bytes),
+            None => {}
+        }
+    };
+    let on_sent = report(MeteredConnection::on_sent);
+    let on_received = report(MeteredConnection::on_received);
+
     let closed_cleanly = {
         let (from_client, to_client) = client.split();
         let (from_server, to_server) = server.split();
         let both = async {
             tokio::try_join!(
-                copy_while_open(from_client, to_server, status.clone()),
-                copy_while_open(from_server, to_client, status.clone())
+                copy_while_open(from_client, to_server, status.clone(), on_sent, |_| {}),
+                copy_while_open(from_server, to_client, status.clone(), |_| {}, on_received)
             )
         };
         let mut status = status.clone();
@@ -444,22 +467,46 @@ async fn wait_until_open(status: &mut watch::Receiver<PortStatus>) {
 }
 
 /// Copies one direction of a connection until end of file, pausing while the state is not `Open`.
+/// `on_read` gets the bytes before that pause, and `on_passed` after it. No bytes stand for the end.
 async fn copy_while_open(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     mut status: watch::Receiver<PortStatus>,
+    on_read: impl Fn(&[u8]),
+    on_passed: impl Fn(&[u8]),
 ) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
     let generation = status.borrow().host_failure_count;
+    let mut end = None;
     loop {
-        let read = from.read(&mut buffer).await;
-        wait_until_open(&mut status).await;
+        // Keep reading during a pause, to notice when the sender gives up.
+        let mut filled = 0;
+        loop {
+            let is_due = filled > 0 || end.is_some();
+            let can_read = filled < BUFFER_BYTES && end.is_none();
+            let read = tokio::select! {
+                biased;
+                () = wait_until_open(&mut status), if is_due => break,
+                read = from.read(&mut buffer[filled..]), if can_read => read,
+            };
+
+            let count = *read.as_ref().unwrap_or(&0);
+            on_read(&buffer[filled..filled + count]);
+            filled += count;
+            if count == 0 {
+                end = Some(read);
+            }
+        }
+
         if status.borrow().host_failure_count != generation {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
-        match read? {
-            0 => return to.shutdown().await,
-            count => to.write_all(&buffer[..count]).await?,
+        on_passed(&buffer[..filled]);
+        if filled > 0 {
+            to.write_all(&buffer[..filled]).await?;
+        } else if let Some(end) = end {
+            end?;
+            return to.shutdown().await;
         }
     }
 }

@@ -80,11 +80,13 @@ impl ProxyNetwork {
         let client_routes = Arc::clone(&routes);
         let dial = move |from, to| unconnected(client_routes.route(from, to)?);
         let programs = Arc::<ProgramTable>::default();
+        let waits = Arc::default();
         let port_forwarder = PortForwarder::start(
             ports,
             &addresses,
             Arc::new(dial),
             Some(Arc::clone(&programs)),
+            Arc::clone(&waits),
         )?;
 
         for port in port_forwarder.node_ports() {
@@ -101,7 +103,7 @@ impl ProxyNetwork {
         let carrier = StreamCarrier::new(Arc::clone(&routes));
         let net = Self {
             port_forwarder,
-            emulator: Emulator::start(Vec::new(), &[], Some(carrier), seed)?,
+            emulator: Emulator::start(Vec::new(), &[], Some(carrier), waits, seed)?,
             routes,
             programs,
             library,

@@ -63,17 +63,21 @@ fn each_limit_reads_the_figure_that_is_printed() {
         let got = |what: &str| {
             let mut results = record.expects.iter();
             let result = results.find(|result| result.what == what).unwrap();
-            result.got.replace("ms", " ms")
+            result
+                .got
+                .replace("ms", " ms")
+                .replace('s', " s")
+                .replace("m s", "ms")
         };
         let summary = record.account.as_ref().unwrap().summary();
         let printed = format!("{summary}; {}", record.recovery.as_ref().unwrap());
-        let quorum = ["no quorum once, for", "no write for"][round as usize % 2];
+        let quorum = ["no quorum for", "no write for"][round as usize % 2];
 
         for phrase in [
             format!("longest write pause {}", got("no_writes_max")),
             format!("{quorum} {}", got("quorum_regained_within")),
             format!("converged {} after", got("converge_within")),
-            format!("{} election since", got("epoch_bumps")),
+            format!("{} election;", got("epoch_bumps")),
         ] {
             assert!(printed.contains(&phrase), "{phrase:?} in {printed:?}");
         }
@@ -119,7 +123,7 @@ fn write_of_any_canary_ends_a_pause() {
 
     run.facts.workload.canary_waits_us = Some(vec![(84 * S..END_US + S, false)]);
     let account = run.verdict("").account.unwrap();
-    assert!(account.summary().ends_with("write pause 16.0 s so far"));
+    assert!(account.summary().ends_with("write pause 16 s so far"));
 
     let mut canaries = crate::artifacts::availability::Availability::default();
     canaries.set_write_pause(&account, Some(90 * S));

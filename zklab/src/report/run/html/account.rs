@@ -1,4 +1,4 @@
-//! The account at the start of a report: the elections, outages and catch-ups in words.
+//! The account at the start of a report: the timeline in words.
 
 use zklab_ensemble::account::Account;
 
@@ -7,9 +7,9 @@ use crate::report::capitalize;
 use crate::report::markup::Markup;
 
 /// Number of rows up to which the whole account is shown without a click.
-const UNFOLDED_ROWS_MAX: usize = 20;
+const UNFOLDED_ROWS_MAX: usize = 60;
 
-/// Writes the summary, the settings and all steps.
+/// Writes the summary, the settings and the timeline.
 pub(super) fn write(page: &mut Markup, account: &Account) {
     let parts = [Some(account.summary()), account.describe_settings()];
     let sentences = parts.iter().flatten().map(|text| capitalize(text) + ".");
@@ -18,7 +18,7 @@ pub(super) fn write(page: &mut Markup, account: &Account) {
     let rows = all_rows(account, RowStyle::COMPLETE);
     if rows.len() > UNFOLDED_ROWS_MAX {
         page.open("details", &[]);
-        page.element("summary", &[], "All faults, starts and other events");
+        page.element("summary", &[], "The whole timeline");
         write_rows(page, &rows);
         page.close("details");
     } else {
@@ -30,7 +30,7 @@ pub(super) fn write(page: &mut Markup, account: &Account) {
     }
 }
 
-/// Writes the incident in which a run has failed, and the settings.
+/// Writes the timeline around a failure, and the settings.
 pub(super) fn write_failure(page: &mut Markup, failure: &FailureAccount) {
     let end = if failure.rows.is_empty() { "." } else { ":" };
     page.element("p", &[], capitalize(&failure.intro) + end);
@@ -45,12 +45,8 @@ fn write_rows(page: &mut Markup, rows: &[AccountRow]) {
     for row in rows {
         page.open("li", &[]);
         page.element("time", &[], &row.time);
-        page.text(" ").element("b", &[], &row.heading);
-        for (time, finding) in &row.findings {
-            page.open("div", &[]);
-            page.element("time", &[], time);
-            page.text(" ").text(finding).close("div");
-        }
+        let tag = if row.is_step { "b" } else { "span" };
+        page.text(" ").element(tag, &[], &row.text);
         page.close("li");
     }
     page.close("ol");

@@ -10,6 +10,7 @@ use crate::analysis::timeline::{HostStall, NodeDisplayState, RunTimeline, Timeli
 /// Height of a lane, and distance from one lane to the next.
 pub(super) const HEIGHT: f64 = 24.0;
 pub(super) const LANE_SPACING: f64 = 29.0;
+const WAIT_HEIGHT: f64 = 5.0;
 /// Shorter stalls appear only in the stall plot.
 const STALL_MIN_US: u64 = 20_000;
 
@@ -40,6 +41,30 @@ pub(super) fn lane(canvas: &mut Canvas, lane: &TimelineLane, y: f64) {
         let text = (tone, span.state.as_str());
         canvas.draw_interval_label(text, (span.from_us, span.to_us), y + 16.0);
     }
+}
+
+/// Draws the waits of a server's clients along the lower edge of its lane.
+pub(super) fn waits(canvas: &mut Canvas, timeline: &RunTimeline, lane: &TimelineLane, y: f64) {
+    let waits = (timeline.waits.iter()).filter(|wait| wait.node.to_string() == lane.node);
+    canvas.in_zoomable_group(|chart, scale| {
+        for wait in waits {
+            let title = format_args!(
+                "a client of {} waited {}, from {}",
+                lane.node,
+                format_duration(wait.length_us()),
+                format_exact_offset(wait.from_us)
+            );
+            let place = (y + HEIGHT - WAIT_HEIGHT, WAIT_HEIGHT);
+            bar(
+                chart,
+                scale,
+                "lane wait",
+                (wait.from_us, wait.to_us),
+                place,
+                title,
+            );
+        }
+    });
 }
 
 /// Draws when a leader had a quorum, and the outages on top of that.

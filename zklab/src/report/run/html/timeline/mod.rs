@@ -65,6 +65,10 @@ fn draw_run(canvas: &mut Canvas, timeline: &RunTimeline, layout: &Layout, end: f
         );
     }
     layout.faults.draw(canvas, timeline, layout.lanes);
+    for (index, lane) in timeline.lanes.iter().enumerate() {
+        let y = layout.lanes + index as f64 * lanes::LANE_SPACING;
+        lanes::waits(canvas, timeline, lane, y);
+    }
     lanes::quorum(canvas, timeline, layout.quorum);
     lanes::epochs(canvas, timeline, layout.epochs);
 }
@@ -225,6 +229,13 @@ fn legend(page: &mut Markup, timelines: &[&RunTimeline], has_marks: bool) {
             "outage",
             "no quorum",
             "no leader has a running, connected quorum",
+        ));
+    }
+    if timelines.iter().any(|timeline| !timeline.waits.is_empty()) {
+        entries.push((
+            "wait",
+            "wait",
+            "a client of this server waited 50 ms or more",
         ));
     }
     if timelines.iter().any(|timeline| !timeline.stalls.is_empty()) {
