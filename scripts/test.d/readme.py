@@ -41,7 +41,7 @@ OUTCOMES = [
     "read on n1 n2 n3 n4 n5",
     "8 of 20 one-way links affected",
     "5/5 voters serving",
-    "elections since the start",
+    "clients waited up to",
     "1 passed, 0 failed, 0 skipped",
     "an acknowledged write was lost",
     "accepted: resembles ZOOKEEPER-3911",

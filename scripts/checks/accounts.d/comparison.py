@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from itertools import pairwise
+from itertools import product
 from typing import Any
 
 from episodes import Action
@@ -19,7 +19,6 @@ def distance(moment: float, begin: float, end: float) -> float:
 class Comparison:
     def __init__(self, account: Record, origin: float, actions: list[Action], observers: Observers, tolerance: float, heartbeat: float) -> None:
         self.heartbeat = heartbeat
-        self.has_measured_writes = not any("not measured" in note for note in account["notes"])
         self.origin, self.actions, self.observers, self.tolerance = origin, actions, observers, tolerance
         self.steps: list[Record] = [step for incident in account["incidents"] for step in incident["steps"]]
         self.problems: list[str] = []
@@ -38,7 +37,6 @@ class Comparison:
         self.compare_elections(account["first_leader"])
         self.compare_outages()
         self.compare_causes()
-        self.compare_write_pauses()
         self.compare_catch_ups()
 
     def parts(self, key: str) -> list[Record]:
@@ -94,13 +92,13 @@ class Comparison:
                 self.problems.append(f"neither a fault nor an election confirms {what}")
 
     def compare_causes(self) -> None:
-        """Checks that each outage stands under its command, in the order of the commands."""
+        """Checks that each outage stands under the command that removed the quorum, in the order of the commands."""
         positions = []
         for action in self.actions:
             steps = [(index, step) for index, step in enumerate(self.steps) if self.is_step_of(step, action)]
             if action.is_harmless and any(step["outages"] or step["elections"] for _, step in steps):
                 self.problems.append(f"an outage or an election is listed under {action.line}")
-            if not action.ends_quorum:
+            if not action.ends_quorum or action.is_indirect:
                 continue
 
             with_outage = [index for index, step in steps if step["outages"]]
@@ -115,26 +113,16 @@ class Comparison:
         if positions != sorted(positions):
             self.problems.append("the outages are not in the order of their causes")
 
-    def compare_write_pauses(self) -> None:
-        """Checks that a write pause or an outage under the command covers the time in which writes had stopped."""
-        for action in self.actions:
-            if not action.stops_writes or not self.has_measured_writes:
-                continue
-
-            acks = [acked for _, acked in self.observers.writes]
-            later = [(before, after) for before, after in pairwise(acks) if after > action.begin]
-            stopped, resumed = next((before, after) for before, after in later if after - before > 1)
-
-            steps = [step for step in self.steps if self.is_step_of(step, action)]
-            periods = [(outage["from_us"], outage["to_us"]) for step in steps for outage in step["outages"]]
-            periods += [(step["write_pause_us"]["start"], step["write_pause_us"]["end"]) for step in steps if step["write_pause_us"]]
-            begin = min((self.time_of(begin) for begin, _ in periods), default=float("inf"))
-            end = max((self.time_of(end) for _, end in periods), default=float("inf"))
-
-            # This script's writer needs up to a second to leave a former leader.
-            has_outage = any(step["outages"] for step in steps)
-            late = distance(end, resumed - 1 - self.heartbeat if has_outage else resumed, resumed)
-            self.record("write pause", max(abs(begin - stopped), late), action.line, is_observed=True)
+    def compare_waits(self, account: Record, periods: list[tuple[float, float]]) -> None:
+        """Compares each server's longest wait in each period with the clocks of its clients."""
+        reported = [(wait["node"], self.time_of(wait["from_us"]), self.time_of(wait["to_us"])) for wait in account["waits"]]
+        for (begin, end), node in product(periods, self.observers.addresses):
+            own, shown = (
+                max((to - since for name, since, to in waits if name == node and begin <= since < end), default=0.0)
+                for waits in (self.observers.waits, reported)
+            )
+            what = f"{node} from {begin - self.origin:.1f} s on: clients {own:.3f} s, account {shown:.3f} s"
+            self.record("wait", abs(own - shown), what)
 
     def compare_catch_ups(self) -> None:
         for action in self.actions:

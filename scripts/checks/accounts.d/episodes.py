@@ -14,7 +14,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from observers import Address, Observers
+from clients import Address
+from observers import Observers
 
 
 @dataclass
@@ -31,6 +32,8 @@ class Action:
     is_observed: bool = False
     # Whether writes stop until the next heal, with or without an outage.
     stops_writes: bool = False
+    # Whether the quorum ends only when the servers give up.
+    is_indirect: bool = False
     # Whether nothing may be listed under the command.
     is_harmless: bool = False
 
@@ -113,6 +116,13 @@ def kill_all(lab: Lab, observers: Observers, rng: random.Random) -> None:
     lab.act("start all")
 
 
+def cut_off_clients(lab: Lab, observers: Observers, rng: random.Random) -> None:
+    node = roles(observers, rng)[1][0]
+    lab.act(f"isolate {node} --clients include")
+    hold(rng)
+    lab.act("heal", returning=[node])
+
+
 def pause_leader(lab: Lab, observers: Observers, rng: random.Random) -> None:
     leader, _ = roles(observers, rng)
     lab.act(f"pause {leader}", ends_quorum=True)
@@ -162,7 +172,7 @@ def degrade_leader(lab: Lab, observers: Observers, rng: random.Random) -> None:
     """Leaves the leader's links up, but lets hardly anything through in time."""
     leader, _ = roles(observers, rng)
     setting = rng.choice(["--loss 99.9%", "--delay 20s"])
-    lab.act(f"link set {leader} {setting}", ends_quorum=True, is_observed=True)
+    lab.act(f"link set {leader} {setting}", ends_quorum=True, is_observed=True, is_indirect=True)
     observers.wait_until(lambda: observers.leader() not in (leader, None), "another leader")
     observers.wait_for_writes(5)
     lab.act("heal", returning=[leader])
@@ -186,9 +196,8 @@ def hang_disks(lab: Lab, observers: Observers, rng: random.Random) -> None:
     time.sleep(1.2)
 
     account = lab.run("report")["account"]
-    is_pending = any(step["is_write_pending"] for incident in account["incidents"] for step in incident["steps"])
-    if not is_pending and not any("not measured" in note for note in account["notes"]):
-        lab.problems.append("no write has succeeded for a second, but the account has no open write pause")
+    if account["has_waits"] and not account["pending_waits"]:
+        lab.problems.append("no write has succeeded for a second, but the account has no pending wait")
     lab.act("heal")
 
 
@@ -215,5 +224,5 @@ def transfer_leadership(lab: Lab, observers: Observers, rng: random.Random) -> N
 
 Episode = Callable[[Lab, Observers, random.Random], None]
 EPISODES: list[Episode] = [kill_leader, kill_follower, kill_all, pause_leader, pause_followers, hang_disks, signal_leader]
-NETWORK_EPISODES: list[Episode] = [isolate_leader, isolate_follower, split_all, lag_behind_a_slow_link, degrade_leader, narrow_leader]
+NETWORK_EPISODES: list[Episode] = [isolate_leader, isolate_follower, cut_off_clients, split_all, lag_behind_a_slow_link, degrade_leader, narrow_leader]
 ZKD_EPISODES: list[Episode] = [transfer_leadership]

@@ -13,10 +13,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Self
 
-Address = tuple[str, int]
+from clients import CREATE, Address, PipeliningClient, Wait, buffer, handshake, receive, set_request
+
 POLL_INTERVAL = 0.015
 WRITE_INTERVAL = 0.02
-CREATE, SET_DATA = 1, 5
 
 
 @dataclass
@@ -28,21 +28,8 @@ class Poll:
     zxid: int | None
 
 
-def buffer(data: bytes) -> bytes:
-    return struct.pack(">i", len(data)) + data
-
-
-def exchange(connection: socket.socket, request: bytes) -> bytes:
-    connection.sendall(buffer(request))
-    with connection.makefile("rb") as stream:
-        header = stream.read(4)
-        if len(header) < 4:
-            raise ConnectionResetError
-        return stream.read(struct.unpack(">i", header)[0])
-
-
 class Observers:
-    """A poller for each server, and one writer."""
+    """A poller and a pipelining client for each server, and one writer."""
 
     def __init__(self, addresses: dict[str, Address]) -> None:
         self.addresses = addresses
@@ -53,6 +40,11 @@ class Observers:
         self.has_stopped = threading.Event()
         self.threads = [threading.Thread(target=self.poll, args=(node,)) for node in addresses]
         self.threads.append(threading.Thread(target=self.write))
+
+        # The waits of all these clients, on their own clocks.
+        self.waits: list[Wait] = []
+        clients = [PipeliningClient(addresses, node, 8, self.waits.append) for node in addresses]
+        self.threads += [threading.Thread(target=client.run, args=(self.has_stopped,)) for client in clients]
 
     def __enter__(self) -> Self:
         for thread in self.threads:
@@ -79,19 +71,27 @@ class Observers:
             leader = self.leader()
             if leader:
                 with contextlib.suppress(OSError), socket.create_connection(self.addresses[leader], 1) as connection:
-                    self.write_through(connection)
+                    self.write_through(leader, connection)
 
-    def write_through(self, connection: socket.socket) -> None:
-        exchange(connection, struct.pack(">iqiq", 0, 0, 10_000, 0) + buffer(bytes(16)))
+    def exchange(self, node: str, connection: socket.socket, request: bytes) -> bytes:
+        sent = time.monotonic()
+        try:
+            connection.sendall(request)
+            return receive(connection)
+        finally:
+            self.waits.append((node, sent, time.monotonic()))
+
+    def write_through(self, node: str, connection: socket.socket) -> None:
+        self.exchange(node, connection, handshake())
         open_acl = struct.pack(">ii", 1, 31) + buffer(b"world") + buffer(b"anyone")
-        exchange(connection, struct.pack(">ii", 1, CREATE) + buffer(b"/value") + buffer(b"") + open_acl + bytes(4))
+        create = struct.pack(">ii", 1, CREATE) + buffer(b"/value") + buffer(b"") + open_acl + bytes(4)
+        self.exchange(node, connection, buffer(create))
 
         for xid in itertools.count(2):
             if self.has_stopped.wait(WRITE_INTERVAL):
                 return
             sent = time.monotonic()
-            request = struct.pack(">ii", xid, SET_DATA) + buffer(b"/value") + buffer(self.value) + struct.pack(">i", -1)
-            if exchange(connection, request)[12:16] == bytes(4):
+            if self.exchange(node, connection, set_request(xid, self.value))[12:16] == bytes(4):
                 self.writes.append((sent, time.monotonic()))
 
     def leader(self) -> str | None:
