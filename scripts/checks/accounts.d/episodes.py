@@ -120,7 +120,8 @@ def cut_off_clients(lab: Lab, observers: Observers, rng: random.Random) -> None:
     node = roles(observers, rng)[1][0]
     lab.act(f"isolate {node} --clients include")
     hold(rng)
-    lab.act("heal", returning=[node])
+    # This script's own poller is cut off too, so it cannot time the catch-up.
+    lab.act("heal")
 
 
 def pause_leader(lab: Lab, observers: Observers, rng: random.Random) -> None:
