@@ -335,7 +335,8 @@ fn lines_before(lines: &[TimelineLine], wait: &ClientWait) -> usize {
             .count()
 }
 
-/// Returns the line of some servers' waits. Those that are equal to 0.1 s share a figure.
+/// Returns the line of some servers' waits, which has the times of the longest. Those that are equal
+/// to 0.1 s share a figure.
 fn wait_line(waits: &[ClientWait], is_pending: bool) -> TimelineLine {
     let mut groups: Vec<Vec<&ClientWait>> = Vec::new();
     for wait in waits {
@@ -364,10 +365,5 @@ fn wait_line(waits: &[ClientWait], is_pending: bool) -> TimelineLine {
         .iter()
         .map(|wait| wait.from_us..wait.to_us)
         .max_by_key(length_us);
-    let end_us = waits.iter().map(|wait| wait.to_us).fold(0, u64::max);
-    TimelineLine::new(
-        LineKind::Wait,
-        longest.map_or(end_us, |wait| wait.start)..end_us,
-        text,
-    )
+    TimelineLine::new(LineKind::Wait, longest.unwrap_or_default(), text)
 }

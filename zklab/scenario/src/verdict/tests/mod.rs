@@ -8,7 +8,7 @@ mod sessions;
 
 use serde_json::json;
 use zkd_proto::prng::Prng;
-use zklab_base::time_text::format_duration;
+use zklab_base::time_text::{format_duration, format_ms};
 use zklab_check::history::{HistoryLine, OpKind, Outcome};
 use zklab_ensemble::observe::stall::LostTime;
 
@@ -63,11 +63,10 @@ fn each_limit_reads_the_figure_that_is_printed() {
         let got = |what: &str| {
             let mut results = record.expects.iter();
             let result = results.find(|result| result.what == what).unwrap();
-            result
-                .got
-                .replace("ms", " ms")
-                .replace('s', " s")
-                .replace("m s", "ms")
+            match result.got.find(char::is_alphabetic) {
+                Some(unit) => format!("{} {}", &result.got[..unit], &result.got[unit..]),
+                None => result.got.clone(),
+            }
         };
         let summary = record.account.as_ref().unwrap().summary();
         let printed = format!("{summary}; {}", record.recovery.as_ref().unwrap());
@@ -83,10 +82,8 @@ fn each_limit_reads_the_figure_that_is_printed() {
         }
 
         let load = &record.load;
-        let render =
-            |ms: f64| expect::render_measured((ms * 1000.0).round() as u64).replace("ms", " ms");
-        assert_eq!(got("no_writes_max"), render(load.longest_gap_ms));
-        assert_eq!(got("p99_max"), render(load.p99_ms));
+        assert_eq!(got("no_writes_max"), format_ms(load.longest_gap_ms));
+        assert_eq!(got("p99_max"), format_ms(load.p99_ms));
         assert_eq!(got("ops_min"), load.ok.to_string());
     }
 }
