@@ -1,6 +1,10 @@
-//! Decodes the election port: the initiator's handshake (`InitialMessage`), then framed
-//! notifications. See Apache ZooKeeper's `QuorumCnxManager` and `FastLeaderElection`.
+//! Decodes the election port: the initiator's handshake (`InitialMessage`), any SASL
+//! packets, and then framed notifications. See Apache ZooKeeper's `QuorumCnxManager` and
+//! `FastLeaderElection`.
 
+use zkd_proto::record::quorum::AUTH_MAGIC;
+
+use super::quorum::checked_length;
 use super::scan::{MessageHeader, ScanError, ScanItem, ScanStep, i32_at, i64_at};
 use super::{Ballot, MessageType, ObservationKind, VoteState};
 
@@ -13,6 +17,9 @@ const VOTE_BYTES_BEFORE_CONFIG: usize = 44;
 /// Length of the shortest notification, that of version 3.4.
 const VOTE_BYTES_MIN: i32 = 28;
 
+/// First half of the magic of a SASL packet, which is far above any frame length.
+const AUTH_MAGIC_START: i32 = (AUTH_MAGIC >> 32) as i32;
+
 /// Parser state for the election port: what the next bytes are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ElectionParserState {
@@ -20,7 +27,9 @@ pub(super) enum ElectionParserState {
     Handshake,
     /// The sid and the length of the address.
     SidAndAddressLength,
-    /// The end of the handshake, after the address has been skipped.
+    /// The rest of a SASL packet's magic, its status and the length of its token.
+    AuthHeader,
+    /// The end of the handshake or a SASL packet, after the address or the token has been skipped.
     HandshakeEnd,
     /// The length of a frame.
     FrameLength,
@@ -65,7 +74,16 @@ impl ElectionParserState {
                 _ => Err("invalid address length in an election handshake"),
             },
             Self::HandshakeEnd => Ok(self.on_end(None)),
+            Self::AuthHeader => {
+                let length = checked_length(i32_at(bytes, 8), "invalid SASL token length")?;
+                *self = Self::HandshakeEnd;
+                Ok(ScanStep::skip_and_want(length.into(), 0))
+            }
             Self::FrameLength => match i32_at(bytes, 0) {
+                AUTH_MAGIC_START => {
+                    *self = Self::AuthHeader;
+                    Ok(ScanStep::skip_and_want(0, 12))
+                }
                 length @ VOTE_BYTES_MIN..=FRAME_MAX => {
                     let length = length.unsigned_abs();
                     *self = Self::Vote(length);

@@ -2,7 +2,7 @@
 //! Payloads are skipped, except for the sid and epoch in the discovery packets.
 
 use zkd_proto::limits::DEFAULT_PAYLOAD_MAX;
-use zkd_proto::record::quorum::packet;
+use zkd_proto::record::quorum::{AUTH_MAGIC, packet};
 
 use super::scan::{MessageHeader, ScanError, ScanItem, ScanStep, i32_at, i64_at};
 use super::{MessageType, ObservationKind, snapshot};
@@ -25,6 +25,8 @@ pub(super) enum QuorumParserState {
     IdentityStringLength(PacketFields, i32),
     /// The end of the packet.
     End(PacketFields),
+    /// The end of a SASL packet, after its token has been skipped.
+    AuthEnd,
     /// The snapshot that follows a SNAP.
     Snapshot(snapshot::SnapshotState),
 }
@@ -64,6 +66,14 @@ impl QuorumParserState {
                 Ok(self.next_string(fields, left - 1, length))
             }
             Self::End(fields) => Ok(self.on_end(fields)),
+            Self::AuthEnd => {
+                *self = Self::Header;
+                Ok(ScanStep {
+                    item: ScanItem::End(None),
+                    skip: 0,
+                    want: HEADER_BYTES,
+                })
+            }
             Self::Snapshot(mut inside) => {
                 let step = inside.on_bytes(bytes)?;
                 *self = Self::Snapshot(inside);
@@ -81,6 +91,13 @@ impl QuorumParserState {
     }
 
     fn on_header(&mut self, bytes: &[u8]) -> Result<ScanStep, ScanError> {
+        // The magic, the status and the token length of a SASL packet are as long as a header.
+        if i64_at(bytes, 0) == AUTH_MAGIC {
+            let length = checked_length(i32_at(bytes, 12), "invalid SASL token length")?;
+            *self = Self::AuthEnd;
+            return Ok(ScanStep::skip_and_want(length.into(), 0));
+        }
+
         let kind = i32_at(bytes, 0);
         let zxid = i64_at(bytes, 4);
         let length = i32_at(bytes, 12);

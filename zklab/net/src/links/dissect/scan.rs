@@ -238,3 +238,44 @@ pub(super) fn i64_at(bytes: &[u8], at: usize) -> i64 {
         .and_then(|eight| eight.first_chunk())
         .map_or(0, |eight| i64::from_be_bytes(*eight))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn message_after_sasl_packets_is_found_at_its_offset_however_the_bytes_are_split() {
+        use zkd_proto::record::quorum::{AUTH_MAGIC, packet};
+
+        let mut sasl = Vec::new();
+        for length in [-1_i32, 0, 1, 300] {
+            sasl.extend(AUTH_MAGIC.to_be_bytes());
+            sasl.extend([0; 4]);
+            sasl.extend(length.to_be_bytes());
+            sasl.extend(vec![b'x'; usize::try_from(length).unwrap_or(0)]);
+        }
+        let ping = [&packet::PING.to_be_bytes()[..], &[0; 8], &[0xff; 8]].concat();
+        let vote = [&28_i32.to_be_bytes()[..], &[0; 28]].concat();
+
+        for (is_election, message) in [(false, ping), (true, vote)] {
+            let bytes = [&sasl[..], &message].concat();
+            for size in 1..=bytes.len() {
+                let mut scanner = Scanner::new(ParserState::initial(is_election, false));
+                let stop_at_header = |item, _| match item {
+                    ScanItem::Header(_) => ControlFlow::Break(()),
+                    _ => ControlFlow::Continue(()),
+                };
+                let start = bytes
+                    .chunks(size)
+                    .enumerate()
+                    .find_map(|(index, chunk)| match scanner.feed(chunk, stop_at_header) {
+                        ScanResult::StoppedByCallback(offset) => {
+                            Some((index * size) as i64 + offset)
+                        }
+                        _ => None,
+                    });
+                assert_eq!(start, Some(sasl.len() as i64), "chunks of {size}");
+            }
+        }
+    }
+}
