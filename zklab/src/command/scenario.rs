@@ -157,7 +157,7 @@ pub(super) fn save_lab(context: &Context, file: &Path) -> Result<SavedLab, LabEr
     let has_secrets = plan != plan.without_secrets();
     if has_secrets {
         notes.push(
-            "the file contains passwords, so only you can read it; do not publish it".to_owned(),
+            "the file may contain passwords, so only you can read it; do not publish it".to_owned(),
         );
     }
 

@@ -9,12 +9,15 @@ pub mod run;
 pub(crate) mod takeover;
 pub mod terminal;
 
+use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use nix::libc;
 use serde::Serialize;
 use zklab_base::error::LabError;
+use zklab_ensemble::node::secrets::HIDDEN;
+use zklab_scenario::shell_join;
 
 use self::terminal::color::Colorizer;
 pub(crate) use crate::analysis::rule_text::capitalize;
@@ -34,6 +37,8 @@ pub struct Printer {
     pub paint: Colorizer,
     /// Maximum line width in columns.
     pub width: usize,
+    /// The arguments of the command that `zklab test` runs, if only the user can see them.
+    user_arguments: Option<String>,
 }
 
 /// Line width if the terminal's is unknown, and also the minimum width.
@@ -88,6 +93,27 @@ impl Printer {
             progress: progress && !json && !quiet && can_draw,
             paint: Colorizer { on: color && !json },
             width: width.max(WIDTH),
+            user_arguments: None,
+        }
+    }
+
+    /// Returns a printer for the results of this command of the user.
+    pub(crate) fn with_user_command(&self, words: &[OsString]) -> Self {
+        let is_shown = words.len() > 1 && io::stderr().is_terminal();
+        Self {
+            user_arguments: is_shown.then(|| shell_join(&words[1..])),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a published command line, with the arguments of the user's command on a terminal.
+    pub(crate) fn complete_command(&self, command: &str) -> String {
+        match command
+            .strip_suffix(HIDDEN)
+            .zip(self.user_arguments.as_ref())
+        {
+            Some((start, arguments)) => format!("{start}{arguments}"),
+            None => command.to_owned(),
         }
     }
 

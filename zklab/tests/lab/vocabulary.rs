@@ -117,7 +117,7 @@ fn saved_scenario_is_private_if_it_has_a_password() {
 
         let file = lab.dir.path().join("a.toml");
         let text = lab.expect(0, &format!("scenario new {} --from-lab", file.display()));
-        assert_eq!(text.contains("contains passwords"), is_secret, "{text}");
+        assert_eq!(text.contains("may contain passwords"), is_secret, "{text}");
         let mode = file.metadata().unwrap().mode();
         assert!(!is_secret || mode & 0o077 == 0, "{mode:o}");
     }

@@ -43,6 +43,9 @@ pub struct AppRequest {
     pub command: String,
     /// Working directory of the command.
     pub dir: PathBuf,
+    /// Whether the command comes from the command line, so that reports show only its program.
+    #[serde(default)]
+    pub is_private: bool,
 }
 
 impl AppRequest {
@@ -76,6 +79,7 @@ impl AppRequest {
             name: name.to_owned(),
             command: command.trim().to_owned(),
             dir: std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/")),
+            is_private: false,
         })
     }
 }

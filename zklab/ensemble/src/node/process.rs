@@ -235,13 +235,9 @@ pub(crate) fn spawn_app(
     set_pre_exec(&mut command, None, !net.ends_processes());
 
     let started_us = now_us();
-    let child = net.spawn_program(slot, command).doing(|| {
-        format!(
-            "cannot start {:?} in {}",
-            shell.command,
-            shell.dir.display()
-        )
-    })?;
+    let child = net
+        .spawn_program(slot, command)
+        .doing(|| format!("cannot start an application in {}", shell.dir.display()))?;
     let handle = ProcessHandle::from_child(&child, started_us);
     Ok((child, handle))
 }

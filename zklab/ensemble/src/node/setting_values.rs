@@ -7,6 +7,8 @@ use std::path::Path;
 use zklab_base::error::LabError;
 
 use super::Settings;
+use super::jvm_flag::{JvmFlag, is_flag_variable};
+use super::public_keys::is_public_setting;
 
 /// Endings of the keys whose values are files that a server only reads.
 const FILE_KEY_SUFFIXES: [&str; 5] = [
@@ -18,41 +20,119 @@ const FILE_KEY_SUFFIXES: [&str; 5] = [
 ];
 
 /// Returns true if the value of a setting or a JVM property is a file that a server reads.
-#[must_use]
-pub fn names_file(key: &str) -> bool {
+pub(crate) fn names_file(key: &str) -> bool {
     FILE_KEY_SUFFIXES.iter().any(|end| key.ends_with(end))
 }
 
+/// Place of one value among the settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ValuePlace {
+    /// The entry of `zoo.cfg` with this key.
+    Setting(String),
+    /// The variable with this name.
+    Variable(String),
+    /// The JVM flag with this [`JvmFlag::name`].
+    Flag(String),
+    /// An identity of the lab's own clients.
+    Identity,
+    /// The JAAS file of the lab's own clients.
+    JaasFile,
+}
+
+impl ValuePlace {
+    /// Returns the key of the setting, the property or the variable, or the name of the option.
+    #[must_use]
+    pub fn key(&self) -> &str {
+        match self {
+            Self::Setting(key) | Self::Variable(key) => key,
+            Self::Flag(name) => JvmFlag::parse(name).property().unwrap_or(name),
+            Self::Identity => "auth",
+            Self::JaasFile => "jaas",
+        }
+    }
+
+    /// Returns true if the value is a file that a server or a client reads.
+    #[must_use]
+    pub fn names_file(&self) -> bool {
+        *self == Self::JaasFile || names_file(self.key())
+    }
+
+    /// Returns true unless this value is known to hold no secret.
+    #[must_use]
+    pub fn is_private(&self, value: &str) -> bool {
+        match self {
+            _ if value.is_empty() => false,
+            Self::Setting(key) => !is_public_setting(key),
+            Self::Flag(name) => !JvmFlag { name, value }.is_public(),
+            Self::Variable(_) | Self::Identity => true,
+            Self::JaasFile => false,
+        }
+    }
+
+    /// Returns the option that sets the value, as in `--set KEY=…`.
+    #[must_use]
+    pub fn describe_option(&self) -> String {
+        match self {
+            Self::Setting(key) => format!("--set {key}=…"),
+            Self::Variable(name) => format!("--env {name}=…"),
+            Self::Flag(name) => format!("--jvm {name}…"),
+            Self::Identity => "--auth SCHEME:CREDENTIALS".to_owned(),
+            Self::JaasFile => "--jaas FILE".to_owned(),
+        }
+    }
+
+    /// Returns the text that precedes the value if a server repeats it.
+    pub(super) fn name_in_messages(&self) -> String {
+        let name = match self {
+            Self::Flag(name) => name
+                .trim_start_matches("-D")
+                .trim_start_matches("-XX:")
+                .to_owned(),
+            Self::Identity => String::new(),
+            _ => format!("{}=", self.key()),
+        };
+        name.trim_start_matches("zookeeper.").to_owned()
+    }
+}
+
 impl Settings {
-    /// Replaces the value of each `zoo.cfg` entry, variable, `-D` flag and credential. `replace` gets
-    /// the key and the value, and returns `None` to keep the value.
+    /// Replaces the value of each `zoo.cfg` entry, variable, flag and credential. `replace` returns
+    /// `None` to keep a value. A variable with JVM flags has the values of those.
     ///
     /// # Errors
     /// Fails if `replace` does, or returns a value that a flag cannot have.
     pub fn replace_values(
         &mut self,
-        mut replace: impl FnMut(&str, &str) -> Result<Option<String>, LabError>,
+        mut replace: impl FnMut(&ValuePlace, &str) -> Result<Option<String>, LabError>,
     ) -> Result<(), LabError> {
-        for (key, value) in self.config.iter_mut().chain(&mut self.env) {
-            if let Some(new) = replace(key, value)? {
+        let mut update = |place: ValuePlace, value: &mut String| {
+            if let Some(new) = replace(&place, value)? {
                 *value = new;
             }
+            Ok::<_, LabError>(())
+        };
+
+        for (key, value) in &mut self.config {
+            update(ValuePlace::Setting(key.clone()), value)?;
+        }
+        for (name, value) in &mut self.env {
+            if is_flag_variable(name) {
+                *value = update_flags(value, &mut update)?;
+            } else {
+                update(ValuePlace::Variable(name.clone()), value)?;
+            }
+        }
+        for flags in &mut self.jvm {
+            *flags = update_flags(flags, &mut update)?;
         }
 
         for identity in &mut self.auth {
-            if let Some(new) = replace("--auth password", identity)? {
-                *identity = new;
-            }
+            update(ValuePlace::Identity, identity)?;
         }
         if let Some(file) = &mut self.jaas
-            && let Some(new) = replace("jaas.location", &file.to_string_lossy())?
+            && let Some(new) = replace(&ValuePlace::JaasFile, &file.to_string_lossy())?
         {
             *file = new.into();
-        }
-
-        let variables = self.env.iter_mut().map(|(_, value)| value);
-        for flags in variables.chain(&mut self.jvm) {
-            *flags = replace_in_flags(flags, &mut replace)?;
         }
         Ok(())
     }
@@ -63,37 +143,35 @@ impl Settings {
     /// # Errors
     /// Fails if a JVM flag would get a path with a blank.
     pub fn make_paths_absolute(&mut self) -> Result<(), LabError> {
-        self.replace_values(|key, value| {
-            let path = Some(Path::new(value)).filter(|path| names_file(key) && path.is_file());
+        self.replace_values(|place, value| {
+            let path = Some(Path::new(value)).filter(|path| place.names_file() && path.is_file());
             let path = path.and_then(|path| std::path::absolute(path).ok());
             Ok(path.map(|path| path.display().to_string()))
         })
     }
 }
 
-fn replace_in_flags(
+fn update_flags(
     flags: &str,
-    replace: &mut impl FnMut(&str, &str) -> Result<Option<String>, LabError>,
+    update: &mut impl FnMut(ValuePlace, &mut String) -> Result<(), LabError>,
 ) -> Result<String, LabError> {
-    let mut replaced = String::new();
+    let mut updated = String::new();
     for piece in flags.split_inclusive(char::is_whitespace) {
         let word = piece.trim_end();
-        let Some((key, value)) = word
-            .strip_prefix("-D")
-            .and_then(|flag| flag.split_once('='))
-        else {
-            replaced.push_str(piece);
-            continue;
-        };
+        let flag = JvmFlag::parse(word);
+        let mut value = flag.value.to_owned();
+        if !value.is_empty() {
+            update(ValuePlace::Flag(flag.name.to_owned()), &mut value)?;
+        }
 
-        let value = replace(key, value)?.unwrap_or_else(|| value.to_owned());
         if value.contains(char::is_whitespace) {
-            let cause = format!("the path in -D{key} has a blank, at which JVM flags are split");
+            let name = flag.name.trim_end_matches('=');
+            let cause = format!("the path in {name} has a blank, at which JVM flags are split");
             return Err(LabError::usage(cause).hint("move the file to a path without blanks"));
         }
-        replaced.extend(["-D", key, "=", &value, &piece[word.len()..]]);
+        updated.extend([flag.name, &value, &piece[word.len()..]]);
     }
-    Ok(replaced)
+    Ok(updated)
 }
 
 #[cfg(test)]
@@ -103,8 +181,6 @@ mod tests {
     #[test]
     fn existing_files_get_absolute_paths_in_every_kind_of_setting() {
         let settings_with = |path: &str| Settings {
-            auth: Vec::new(),
-            jaas: None,
             config: vec![
                 ("ssl.keyStore.location".to_owned(), path.to_owned()),
                 ("ssl.trustStore.location".to_owned(), "missing".to_owned()),
@@ -112,6 +188,7 @@ mod tests {
             ],
             env: vec![("JVMFLAGS".to_owned(), format!("-Da.location={path}"))],
             jvm: vec![format!("-Xmx1g  -Djava.security.krb5.conf={path} -Da")],
+            ..Settings::default()
         };
 
         let mut settings = settings_with("Cargo.toml");

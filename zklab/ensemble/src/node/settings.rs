@@ -13,7 +13,8 @@ use zkd_config::{Config, FLAG_VARIABLES, Property, jvm_flags, system_properties}
 use zklab_base::error::LabError;
 
 use super::SERVER_JVMFLAGS;
-use super::secrets::{HIDDEN, conceal};
+use super::jvm_flag::is_flag_variable;
+use super::secrets::{HIDDEN, conceal_flags, conceal_setting};
 use super::tls::NodeEntries;
 
 /// Settings of a server, in the order in which they were given.
@@ -155,25 +156,26 @@ impl Settings {
         !settings.any(|(key, value)| key == "leaderServes" && value == "no")
     }
 
-    /// Lists what differs from the defaults, for reports. CI jobs publish those, so the list lacks
-    /// secrets, and the values of variables other than JVM flags.
+    /// Lists what differs from the defaults, for reports. CI jobs publish those, so the list has
+    /// only the values that are known to hold no secret.
     #[must_use]
     pub fn describe_changes(&self, tick_ms: u64) -> Vec<String> {
         let mut entries = Vec::new();
         if tick_ms != 2000 {
             entries.push(format!("tickTime={tick_ms}"));
         }
-        entries.extend((self.config.iter()).map(|(key, value)| format!("{key}={value}")));
-        entries.extend(self.jvm.iter().cloned());
+        for (key, value) in &self.config {
+            entries.push(conceal_setting(&format!("{key}={value}")));
+        }
+        entries.extend(self.jvm.iter().map(|flags| conceal_flags(flags)));
         for (name, value) in &self.env {
-            if name.ends_with("FLAGS") || name.ends_with("_OPTIONS") {
-                entries.extend(value.split_whitespace().map(str::to_owned));
+            if is_flag_variable(name) {
+                entries.extend(value.split_whitespace().map(conceal_flags));
             } else {
                 entries.push(format!("{name}={HIDDEN}"));
             }
         }
-
-        entries.iter().map(|entry| conceal(entry)).collect()
+        entries
     }
 
     /// Like [`Self::validate_with_tick`], for a `tickTime` of 2 s.
@@ -206,7 +208,8 @@ impl Settings {
                 let problems = error.problems.iter().map(|problem| {
                     let key = problem.key.as_deref().unwrap_or("zoo.cfg");
                     let value = problem.value.as_ref().map(|value| format!("={value}"));
-                    format!("{key}{}: {}", value.unwrap_or_default(), problem.what)
+                    let entry = conceal_setting(&format!("{key}{}", value.unwrap_or_default()));
+                    format!("{entry}: {}", problem.what)
                 });
                 Err(LabError::usage(problems.collect::<Vec<_>>().join("; "))
                     .hint("zkd rejects this setting; nothing was changed"))

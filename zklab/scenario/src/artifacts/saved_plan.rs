@@ -18,7 +18,8 @@ use crate::plan::Plan;
 use crate::spec::LabOverrides;
 use crate::spec::lab::is_directory;
 use crate::spec::paths::{SAVED_FILES_DIR, map_server_path, map_step_files};
-use crate::spec::private::{self, PRIVATE_DIR};
+use crate::spec::private::{PRIVATE_DIR, PrivateFiles};
+use crate::spec::unpublished;
 
 /// Last line of `scenario.toml`. Without it, deleting the last tables would look like a cut.
 const END_MARK: &str = "# Keep this last line: it shows that the file is complete.\n";
@@ -48,7 +49,15 @@ impl RunDir {
             from.save_to(&self.path().join(&dir))?;
             *from = ImportSource { dir, logs: None };
         }
-        private::save(&mut setup.settings, "lab", self.path())?;
+        let mut private = PrivateFiles::new(self.path());
+        private.save_settings(&mut setup.settings, "lab")?;
+        for app in &mut setup.apps {
+            private.save_app(app)?;
+        }
+        for step in &mut saved.steps {
+            step.do_ = private.save_action(&step.do_, &format!("step-{}", step.id))?;
+        }
+
         if let Some(profile) = saved
             .profile
             .as_mut()
@@ -64,12 +73,12 @@ impl RunDir {
     /// Reads `scenario.toml`, with changes to its lab.
     ///
     /// # Errors
-    /// Fails if the file is missing or invalid.
+    /// Fails if the file is missing or invalid, or needs private values that `overrides` lacks.
     pub fn scenario_with(&self, overrides: LabOverrides<'_>) -> Result<Scenario, LabError> {
         let file = self.file("scenario.toml").display().to_string();
         let text = fs::read_to_string(&file)
             .map_err(|error| LabError::usage(format!("cannot read {file}: {error}")))?;
-        Scenario::parse_with(&file, super::upgrade::scenario(&text).as_bytes(), overrides)
+        unpublished::parse_saved(&file, super::upgrade::scenario(&text).as_bytes(), overrides)
     }
 
     /// Returns true if a run directory has copies of files that its scenario names.
@@ -91,6 +100,16 @@ impl RunDir {
         parent.join("data")
     }
 
+    /// Saves a command line in the directory that only its owner can read.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub fn save_private_command(&self, command: &str) -> Result<(), LabError> {
+        let file = self.create_private_dir()?.join("command");
+        private_files::write(&file, format!("{command}\n"))
+            .doing(|| format!("cannot write {}", file.display()))
+    }
+
     /// Creates the directory that only its owner can read, and returns its path.
     pub(crate) fn create_private_dir(&self) -> Result<PathBuf, LabError> {
         let dir = self.file(PRIVATE_DIR);
@@ -102,10 +121,6 @@ impl RunDir {
     fn save_step_files(&self, plan: &mut Plan) -> Result<(), LabError> {
         let mut copies = BTreeMap::<String, String>::new();
         for step in &mut plan.steps {
-            let owner = format!("step-{}", step.id);
-            let save = |settings: &mut _| private::save(settings, &owner, self.path());
-            step.do_ = private::change_in_action(&step.do_, save)?;
-
             step.do_ = map_step_files(&step.do_, |option, path| {
                 // A server is not copied, and an application can have the name of an option.
                 if option == "server" || !Path::new(path).is_file() {

@@ -23,7 +23,7 @@ use zklab_ensemble::fault::step::{ParsedStep, StepOptions};
 use zklab_ensemble::fault::syntax::owner_path;
 use zklab_ensemble::load::ClientKind;
 use zklab_ensemble::load::canaries::CanaryConfig;
-use zklab_ensemble::node::secrets::conceal_action;
+use zklab_ensemble::node::secrets::{HIDDEN, conceal_action};
 use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_net::links::NetKind;
 use zklab_net::links::link::LinkFaults;
@@ -150,9 +150,22 @@ impl PlannedStep {
         })
     }
 
-    /// Returns an action that this step has run, with the step's own files in place of the action's.
+    /// Returns an action that this step has run, with the step's own files and private values.
     #[must_use]
     pub fn with_own_files(&self, action: &str) -> String {
+        if self.exec_command().is_some() {
+            return self.do_.clone();
+        }
+
+        let shown = conceal_action(&self.do_);
+        let pairs = shown.split(' ').zip(self.do_.split(' '));
+        let mut hidden = pairs.filter(|(shown, _)| shown.contains(HIDDEN));
+        let words = action.split(' ').map(|word| match word.contains(HIDDEN) {
+            true => hidden.next().map_or(word, |(_, own)| own),
+            false => word,
+        });
+        let action = &Vec::from_iter(words).join(" ");
+
         let Ok(action) = paths::map_step_files::<Infallible>(action, |option, recorded| {
             let mut words = self.do_.split(' ').skip_while(|word| *word != option);
             Ok(words.nth(1).unwrap_or(recorded).to_owned())
@@ -163,7 +176,7 @@ impl PlannedStep {
     /// Returns the action and its options in command-line syntax, without the values of secrets.
     #[must_use]
     pub fn text(&self) -> String {
-        let mut text = conceal_action(&self.do_);
+        let mut text = private::shown_action(&self.do_);
         for (name, value) in self.options.action_options() {
             text += &format!(" {name} {value}");
         }
@@ -177,8 +190,11 @@ impl Plan {
     pub fn without_secrets(&self) -> Self {
         let mut plan = self.clone();
         private::conceal(&mut plan.setup.settings).expect("a hidden value has no blank");
+        for app in &mut plan.setup.apps {
+            app.command = private::shown_command(app);
+        }
         for step in &mut plan.steps {
-            step.do_ = conceal_action(&step.do_);
+            step.do_ = private::shown_action(&step.do_);
         }
         plan
     }

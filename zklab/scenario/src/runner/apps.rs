@@ -23,6 +23,7 @@ use crate::artifacts::applications::ApplicationRecord;
 use crate::artifacts::record::ProgramResult;
 use crate::plan::Plan;
 use crate::spec::expect::APPLICATION_PREFIX;
+use crate::spec::private;
 
 /// Saves each application's output as `apps/NAME.log`, and records its first crash as a failed
 /// program. An exit with status 0, one that the lab caused, or one after which the lab restarts
@@ -49,9 +50,7 @@ pub(super) fn save_logs_and_record_crashes(
         let request = requests.find(|request| request.name == app.name);
         let result = ProgramResult {
             step: format!("{APPLICATION_PREFIX}{}", app.name),
-            command: request
-                .map_or(&app.name, |request| &request.command)
-                .clone(),
+            command: request.map_or_else(|| app.name.clone(), private::shown_command),
             end: end.to_string(),
             ok: false,
             ms: ms(period.end.saturating_sub(period.start)),

@@ -7,7 +7,7 @@ use zklab_base::error::LabError;
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::LinkProfile;
 use zklab_ensemble::fault::request::FaultRequest;
-use zklab_ensemble::node::ServerKind;
+use zklab_ensemble::node::{ServerKind, Settings};
 use zklab_ensemble::supervisor::import::ImportSource;
 use zklab_ensemble::supervisor::lab_dir::DataLocation;
 use zklab_ensemble::supervisor::protocol::UpRequest;
@@ -61,6 +61,9 @@ impl LabDescription {
         let profile = profile.as_deref().map(LinkProfile::open).transpose()?;
         let upgrade_to = upgrade_to.map(|word| ServerKind::find(Some(&word)));
         private::resolve(&mut settings)?;
+        for app in &apps {
+            private::check_command(&app.command)?;
+        }
         if let Some(from) = &from {
             private::check_is_present(&from.dir.to_string_lossy())?;
         }
@@ -130,6 +133,9 @@ impl Plan {
             );
             return Err(LabError::usage(cause).hint("raise --nodes"));
         }
+        let mut commands = self.steps.iter().filter_map(|step| step.exec_command());
+        commands.try_for_each(private::check_command)?;
+
         if let Some(id) = self.step_needing_messages() {
             let cause = format!("step {id:?} needs the messages between the servers");
             if self.setup.no_wire {
@@ -141,6 +147,21 @@ impl Plan {
             }
         }
         Ok([self.setup.import_notes.clone(), request.validate()?].concat())
+    }
+
+    /// Returns the settings of the lab, and those that its steps add, with their real values.
+    pub(super) fn all_settings(&self) -> Settings {
+        let mut all = self.setup.settings.clone();
+        // The lab does not start with a value that is missing.
+        let _ = private::resolve(&mut all);
+
+        for (_, parsed) in self.parsed_steps() {
+            if let FaultRequest::Restart(restart) = parsed.request {
+                all.config.extend(restart.changes.set);
+                all.jvm.extend(restart.changes.jvm);
+            }
+        }
+        all
     }
 
     /// Returns the id of a step that waits for a message between servers, or withholds one.

@@ -50,6 +50,7 @@ use zklab_base::event::{EventSource, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_ensemble::disk::InterceptMode;
 use zklab_ensemble::load::{self, LoadHandle, LoadSummary, OpMix};
+use zklab_ensemble::node::Settings;
 use zklab_ensemble::node::secrets::HIDDEN;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::links::NetKind;
@@ -267,10 +268,11 @@ fn run_within(
         // Only the supervisor detects some invalid options, such as corrupt data in `--from`.
         Err(failure) if failure.exit == Exit::Usage && options.is_some() => return Err(failure),
         Err(failure) => {
-            (record.verdict, record.message) = match failure.exit {
-                Exit::NodeDied => (Verdict::Died, failure.cause),
-                _ => (Verdict::Environment, failure.cause),
+            record.verdict = match failure.exit {
+                Exit::NodeDied => Verdict::Died,
+                _ => Verdict::Environment,
             };
+            record.message = case.plan.all_settings().conceal_in_log(&failure.cause);
             record_host_load(&mut record, monitor.reading_since(interval));
         }
     }
@@ -397,8 +399,9 @@ async fn run_on_lab(
     record_host_load(record, reading);
 
     recording::save_timeline(&executor, run_dir, &events)?;
+    let settings = case.plan.all_settings();
     for node in &nodes {
-        save_server_log(&executor.lab, run_dir, *node)?;
+        save_server_log(&executor.lab, &settings, run_dir, *node)?;
     }
     recording::conclude(run_dir, facts, record)?;
 
@@ -692,12 +695,20 @@ async fn join_load(mut load: LoadTask, limit: Duration) -> Result<LoadSummary, L
     }
 }
 
-fn save_server_log(lab: &Lab, run_dir: &RunDir, node: NodeId) -> Result<(), LabError> {
+fn save_server_log(
+    lab: &Lab,
+    settings: &Settings,
+    run_dir: &RunDir,
+    node: NodeId,
+) -> Result<(), LabError> {
     let to = run_dir.file(&node.to_string());
     std::fs::create_dir_all(&to).doing(|| format!("cannot create {}", to.display()))?;
 
-    // Ignore the error: a node that was never started has no log.
-    let _ = std::fs::copy(lab.node_dir(node).join("server.log"), to.join("log"));
+    // A node that was never started has no log. On a full disk, the verdict matters more.
+    if lab.node_dir(node).join("server.log").exists() {
+        let log = settings.conceal_in_log(&lab.server_log(node));
+        let _ = std::fs::write(to.join("log"), log);
+    }
     Ok(())
 }
 

@@ -25,6 +25,7 @@ use zklab_ensemble::supervisor::protocol::LabInfo;
 use super::user_command::describe_timeout;
 pub use crate::artifacts::output::tail;
 use crate::artifacts::record::ProgramResult;
+use crate::spec::private;
 
 /// Hidden subcommand that runs a [`Watchdog`]. Its argument is the value of the run's marker.
 pub const WATCHDOG: &str = "__watchdog";
@@ -120,7 +121,7 @@ impl ProgramRunner {
 
         ProgramResult {
             step: id.to_owned(),
-            command: text.to_owned(),
+            command: private::conceal_variables(text),
             end,
             ok: succeeded,
             ms: ms(now_us() - start_us),

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::step::StepOptions;
+use zklab_ensemble::node::secrets::conceal_command;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
 
@@ -114,7 +115,13 @@ impl ServiceChecks {
             };
 
             let ms = begin.elapsed().as_secs_f64() * 1e3;
-            return Err(ProgramResult { end, ms, ..attempt });
+            let command = conceal_command(command);
+            return Err(ProgramResult {
+                command,
+                end,
+                ms,
+                ..attempt
+            });
         }
     }
 
@@ -138,7 +145,12 @@ impl ServiceChecks {
     /// Runs the verification command once, if there is one.
     pub(crate) async fn run_verification(&self, programs: &ProgramRunner) -> Option<ProgramResult> {
         let limit = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
-        Some((programs.run_step(VERIFICATION, self.verify.as_ref()?, limit)).await)
+        let command = self.verify.as_ref()?;
+        let result = programs.run_step(VERIFICATION, command, limit).await;
+        Some(ProgramResult {
+            command: conceal_command(command),
+            ..result
+        })
     }
 }
 

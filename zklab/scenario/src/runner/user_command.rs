@@ -23,6 +23,7 @@ use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::time_text::format_ms;
 use zklab_ensemble::node::process::ExitReason;
+use zklab_ensemble::node::secrets::HIDDEN;
 use zklab_ensemble::supervisor::protocol::{HexSeed, LabInfo, UpRequest};
 
 use super::application_faults::FaultInjector;
@@ -58,7 +59,7 @@ pub struct UserCommand {
     pub is_aside: bool,
     /// The scenario from which each round draws its steps.
     pub scenario: Scenario,
-    /// The command line that reproduces the same faults.
+    /// The command line that reproduces the same faults, as it may be published.
     pub again: String,
 }
 
@@ -386,10 +387,14 @@ impl UserCommand {
         Ok(is_recorded)
     }
 
-    /// Returns the command as a shell command line.
+    /// Returns the command as it may be published: the program, without its arguments.
     #[must_use]
     pub fn text(&self) -> String {
-        shell_join(&self.words)
+        let program = shell_join(&self.words[..1]);
+        match self.words.len() {
+            1 => program,
+            _ => format!("{program} {HIDDEN}"),
+        }
     }
 }
 

@@ -151,7 +151,7 @@ pub(crate) fn is_directory(data: &str) -> bool {
 }
 
 impl LabModel {
-    fn new(nodes: u8, tick_us: u64) -> Self {
+    pub(super) fn new(nodes: u8, tick_us: u64) -> Self {
         Self {
             nodes: AmountDistribution::fixed(nodes.into()),
             observers: AmountDistribution::fixed(0),

@@ -25,7 +25,9 @@ pub(crate) mod private;
 pub(crate) mod reader;
 pub mod schema;
 pub(crate) mod setup;
+mod shell_variables;
 mod step_keys;
+pub(crate) mod unpublished;
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -696,7 +698,8 @@ fn parse_exec<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String
     if texts.iter().any(|text| text.trim().is_empty()) {
         return Err(exec.error("\"exec\" has no command"));
     }
-    let words = texts.iter().map(|text| action::exec_action(text)).collect();
+    let commands = texts.iter().map(|text| private::read_command(text, exec.file()));
+let words = commands.map(|command| action::exec_action(&command)).collect();
     Ok(Some((exec, words)))
 }
 

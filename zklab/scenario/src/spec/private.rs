@@ -1,19 +1,19 @@
 //! Keeps the secrets and the key files of a saved plan apart from the rest of its run directory.
 //!
-//! Invariant: `scenario.toml` has no secret, so a run can be published without [`PRIVATE_DIR`]. In
-//! place of a secret, it has a reference to a file there, which is read when a server needs it.
+//! Invariant: `scenario.toml` has no value that may be a secret, so a run can be published without
+//! [`PRIVATE_DIR`]. In place of such a value, it has a reference to a file there.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 use zklab_base::error::{ErrorContext, LabError};
+use zklab_ensemble::cluster::apps::AppRequest;
 use zklab_ensemble::fault::options::{path_to_word, word_to_path};
-use zklab_ensemble::node::secrets::{HIDDEN, is_secret};
-use zklab_ensemble::node::setting_values::names_file;
+use zklab_ensemble::node::secrets::{HIDDEN, conceal_action, conceal_command};
 use zklab_ensemble::node::{Settings, private_files};
 
-use super::paths;
+use super::shell_variables::replace_assigned_values;
+use super::{action, paths};
 
 /// Directory in a run directory that has imported data, keys and passwords.
 pub(crate) const PRIVATE_DIR: &str = "lab-files/private";
@@ -21,85 +21,214 @@ pub(crate) const PRIVATE_DIR: &str = "lab-files/private";
 /// Start of a reference. The path of the secret's file follows.
 const REFERENCE_PREFIX: &str = "secret-file:";
 
-/// Copies the secrets and the named files into a run directory, and makes the settings name the
-/// copies. These are named after `owner` and their keys, so they keep their names in a shrunk plan.
-pub(crate) fn save(settings: &mut Settings, owner: &str, run_dir: &Path) -> Result<(), LabError> {
-    let mut taken = BTreeSet::new();
-    settings.replace_values(|key, value| {
-        let original = Path::new(value);
-        let mut name = format!("{owner}-{key}").replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-        while !taken.insert(name.clone()) {
-            name.push('+');
+/// Writer of the files in a run's [`PRIVATE_DIR`].
+#[derive(Debug)]
+pub(crate) struct PrivateFiles<'a> {
+    run_dir: &'a Path,
+    names: Vec<String>,
+}
+
+impl<'a> PrivateFiles<'a> {
+    /// Length at which the name of a file is cut, before its extension.
+    const NAME_LENGTH_MAX: usize = 100;
+
+    pub(crate) fn new(run_dir: &'a Path) -> Self {
+        Self {
+            run_dir,
+            names: Vec::new(),
         }
+    }
 
-        let (prefix, contents) = if names_file(key) && original.is_file() {
-            // The extension can determine the type of a store.
-            let extension = original.extension().unwrap_or("file".as_ref());
-            name = format!("{name}.{}", extension.display());
-            (
-                "",
-                fs::read(original).doing(|| format!("cannot read {value}"))?,
-            )
-        } else if is_secret(key) {
-            (REFERENCE_PREFIX, reveal(key, value)?.into_bytes())
+    /// Saves the private values and the named files, and makes the settings name the copies. These
+    /// are named after `owner` and their keys, so they keep their names in a shrunk plan.
+    pub(crate) fn save_settings(
+        &mut self,
+        settings: &mut Settings,
+        owner: &str,
+    ) -> Result<(), LabError> {
+        settings.replace_values(|place, value| {
+            let name = format!("{owner}-{}", place.key());
+            let original = Path::new(value);
+
+            if place.names_file() && original.is_file() {
+                // The extension can determine the type of a store.
+                let extension = original.extension().unwrap_or("file".as_ref());
+                let extension = format!(".{}", extension.display());
+                let contents = fs::read(original).doing(|| format!("cannot read {value}"))?;
+                return self.write(&name, &extension, &contents).map(Some);
+            }
+            if !place.is_private(value) {
+                return Ok(None);
+            }
+            self.save_value(&name, &reveal(place.key(), value)?)
+                .map(Some)
+        })
+    }
+
+    /// Saves the private parts of an application's command, and makes it refer to them.
+    pub(crate) fn save_app(&mut self, app: &mut AppRequest) -> Result<(), LabError> {
+        let owner = format!("app-{}", app.name);
+        app.command = if !app.is_private {
+            self.save_variables(&app.command, &owner)?
+        } else if shown_command(app) == app.command {
+            return Ok(());
         } else {
-            return Ok(None);
+            self.save_value(&owner, &app.command)?
         };
+        Ok(())
+    }
 
-        let copy = format!("{PRIVATE_DIR}/{name}");
-        private_files::create_dir(&run_dir.join(PRIVATE_DIR))
-            .and_then(|()| private_files::write(&run_dir.join(&copy), contents))
-            .doing(|| format!("cannot write {copy} in {}", run_dir.display()))?;
-        Ok(Some(format!("{prefix}{copy}")))
-    })
+    /// Saves the private values of a step's action, and returns the action that refers to them.
+    pub(crate) fn save_action(&mut self, text: &str, owner: &str) -> Result<String, LabError> {
+        match action::exec_command(text) {
+            Some(command) => Ok(action::exec_action(&self.save_variables(command, owner)?)),
+            None => change_in_action(text, |settings| self.save_settings(settings, owner)),
+        }
+    }
+
+    fn save_variables(&mut self, command: &str, owner: &str) -> Result<String, LabError> {
+        replace_assigned_values(command, |name, value| {
+            self.save_value(&format!("{owner}-{name}"), &reveal(name, value)?)
+        })
+    }
+
+    fn save_value(&mut self, name: &str, value: &str) -> Result<String, LabError> {
+        let copy = self.write(name, "", value.as_bytes())?;
+        Ok(format!("{REFERENCE_PREFIX}{copy}"))
+    }
+
+    /// Writes a file under an unused name, and returns its path inside the run directory.
+    fn write(&mut self, name: &str, extension: &str, contents: &[u8]) -> Result<String, LabError> {
+        let mut name = name.replace(|character: char| !character.is_ascii_alphanumeric(), "-");
+        name.truncate(Self::NAME_LENGTH_MAX);
+        let earlier = self.names.iter().filter(|other| **other == name).count();
+        let copy = match earlier {
+            0 => format!("{PRIVATE_DIR}/{name}{extension}"),
+            _ => format!("{PRIVATE_DIR}/{name}+{earlier}{extension}"),
+        };
+        self.names.push(name);
+
+        private_files::create_dir(&self.run_dir.join(PRIVATE_DIR))
+            .and_then(|()| private_files::write(&self.run_dir.join(&copy), contents))
+            .doing(|| format!("cannot write {copy} in {}", self.run_dir.display()))?;
+        Ok(copy)
+    }
 }
 
 /// Locates the files and the secrets that the settings of the file `scenario` name.
 pub(super) fn locate(settings: &mut Settings, scenario: &str) -> Result<(), LabError> {
-    settings.replace_values(|key, value| {
+    settings.replace_values(|place, value| {
         if let Some(word) = value.strip_prefix(REFERENCE_PREFIX) {
             let path = paths::locate(scenario, &word_to_path(word));
             return Ok(Some(format!("{REFERENCE_PREFIX}{}", path_to_word(&path))));
         }
-        Ok((names_file(key) && !value.is_empty()).then(|| paths::locate(scenario, value)))
+        Ok((place.names_file() && !value.is_empty()).then(|| paths::locate(scenario, value)))
     })
+}
+
+/// Returns a command of the file `scenario` with the values that its references name. A reference
+/// whose file is missing stays.
+pub(super) fn read_command(command: &str, scenario: &str) -> String {
+    let read = |text: &str| {
+        let path = paths::locate(scenario, text.strip_prefix(REFERENCE_PREFIX)?);
+        fs::read_to_string(path).ok()
+    };
+    if let Some(whole) = read(command) {
+        return whole;
+    }
+
+    let replace = |_: &str, value: &str| Ok(read(value).unwrap_or_else(|| value.to_owned()));
+    replace_assigned_values(command, replace).expect("the replacement does not fail")
+}
+
+/// Fails if a command lacks a part, because that was hidden or its file is missing.
+pub(crate) fn check_command(command: &str) -> Result<(), LabError> {
+    reveal("a command", command)?;
+    replace_assigned_values(command, reveal).map(drop)
+}
+
+/// Returns true if a value stands for the contents of a file.
+pub(super) fn is_reference(value: &str) -> bool {
+    value.starts_with(REFERENCE_PREFIX)
 }
 
 /// Replaces the references by their secrets, and makes the paths absolute, as the servers need them.
 pub(crate) fn resolve(settings: &mut Settings) -> Result<(), LabError> {
-    settings.replace_values(|key, value| {
-        if names_file(key) {
+    settings.replace_values(|place, value| {
+        if place.names_file() && !is_reference(value) {
             check_is_present(value)?;
         }
-        is_secret(key).then(|| reveal(key, value)).transpose()
+        reveal(place.key(), value).map(Some)
     })?;
     settings.make_paths_absolute()
 }
 
-/// Hides the values of the secrets.
+/// Hides the values that may be secrets.
 pub(crate) fn conceal(settings: &mut Settings) -> Result<(), LabError> {
-    settings.replace_values(|key, _| Ok(is_secret(key).then(|| HIDDEN.to_owned())))
+    settings.replace_values(|place, value| Ok(place.is_private(value).then(|| HIDDEN.to_owned())))
 }
 
-/// Applies `change` to the settings that a step's action sets, and returns the new action.
+/// Returns a command of a scenario without the values of the variables that it passes on.
+pub(crate) fn conceal_variables(command: &str) -> String {
+    let hide = |_: &str, _: &str| Ok(HIDDEN.to_owned());
+    replace_assigned_values(command, hide).expect("the replacement does not fail")
+}
+
+/// Returns the action of a step as it may be published.
+pub(crate) fn shown_action(text: &str) -> String {
+    match action::exec_command(text) {
+        Some(command) => action::exec_action(&conceal_variables(command)),
+        None => conceal_action(text),
+    }
+}
+
+/// Returns the command of an application as it may be published.
+pub(crate) fn shown_command(app: &AppRequest) -> String {
+    if app.is_private {
+        conceal_command(&app.command)
+    } else {
+        conceal_variables(&app.command)
+    }
+}
+
+/// Applies `change` to each setting and JVM flag that a step's action sets, and returns the new
+/// action.
 pub(crate) fn change_in_action(
     action: &str,
     mut change: impl FnMut(&mut Settings) -> Result<(), LabError>,
 ) -> Result<String, LabError> {
     let mut words = Vec::from_iter(action.split(' ').map(str::to_owned));
-    for index in 1..words.len() {
-        let is_setting = words[0] == "restart" && words[index - 1] == "set";
-        let entry = word_to_path(&words[index]);
-        let Some((key, value)) = entry.split_once('=').filter(|_| is_setting) else {
-            continue;
-        };
+    if words[0] != "restart" {
+        return Ok(action.to_owned());
+    }
 
+    for index in 1..words.len() {
+        let entry = word_to_path(&words[index]);
         let mut settings = Settings::default();
-        settings.config.push((key.to_owned(), value.to_owned()));
-        change(&mut settings)?;
-        words[index] = path_to_word(&format!("{key}={}", settings.config[0].1));
+        match (words[index - 1].as_str(), entry.split_once('=')) {
+            ("set", Some((key, value))) => {
+                settings.config.push((key.to_owned(), value.to_owned()));
+                change(&mut settings)?;
+                words[index] = path_to_word(&format!("{key}={}", settings.config[0].1));
+            }
+            ("jvm", _) => {
+                settings.jvm.push(words[index].clone());
+                change(&mut settings)?;
+                words[index] = settings.jvm.remove(0);
+            }
+            _ => {}
+        }
     }
     Ok(words.join(" "))
+}
+
+/// Returns true if a value names a file in a run's private directory, and the run was published
+/// without it.
+pub(super) fn is_missing(value: &str) -> bool {
+    let path = value
+        .strip_prefix(REFERENCE_PREFIX)
+        .map_or_else(|| value.to_owned(), word_to_path);
+    check_is_present(&path).is_err()
 }
 
 /// Fails if `path` is in a run's private directory, and the run was published without it.
@@ -108,7 +237,7 @@ pub(crate) fn check_is_present(path: &str) -> Result<(), LabError> {
         return Ok(());
     }
     Err(LabError::usage(format!("{path} is missing")).hint(format!(
-        "{PRIVATE_DIR} is not published with a run; give the original's --from and --set again"
+        "{PRIVATE_DIR} is not published with a run; `zklab replay` names the options that replace it"
     )))
 }
 

@@ -104,6 +104,12 @@ impl LabSetup {
         {
             private::locate(&mut setup.settings, value.file())?;
         }
+        if let Some(apps) = lab.get("apps") {
+            for app in &mut setup.apps {
+                app.is_private = private::is_reference(&app.command);
+                app.command = private::read_command(&app.command, apps.file());
+            }
+        }
         if flag("tls")? {
             setup.settings.enable_tls();
         }

@@ -182,7 +182,11 @@ impl LabOptions {
         override_entries(&mut setup.settings.env, env, |(name, _)| name);
         override_entries(&mut setup.settings.jvm, jvm, |options| options);
         override_entries(&mut setup.settings.auth, auth, |identity| identity);
-        override_entries(&mut setup.apps, app, |app| &app.name);
+        let mut apps = app.clone();
+        for app in &mut apps {
+            app.is_private = true;
+        }
+        override_entries(&mut setup.apps, &apps, |app| &app.name);
 
         setup.restart_apps_us = restart_apps.map(whole_ms_in_us).or(setup.restart_apps_us);
         setup.forces_relay = (setup.forces_relay || *relay) && !no_relay;

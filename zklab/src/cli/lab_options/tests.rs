@@ -181,10 +181,13 @@ fn with_contents(mut lab: LabDescription) -> LabDescription {
     if let Some(file) = &mut lab.setup.settings.jaas {
         *file = fs::read_to_string(&file).unwrap().into();
     }
-    for identity in &mut lab.setup.settings.auth {
-        if let Some(word) = identity.strip_prefix("secret-file:") {
-            *identity = fs::read_to_string(word_to_path(word)).unwrap();
-        }
+    let read_value = |_: &_, value: &str| {
+        let file = value.strip_prefix("secret-file:").map(word_to_path);
+        Ok(file.map(|file| fs::read_to_string(file).unwrap()))
+    };
+    lab.setup.settings.replace_values(read_value).unwrap();
+    for app in &mut lab.setup.apps {
+        app.is_private = false;
     }
     if let Some(from) = &mut lab.setup.from {
         let read = |dir: &Path, name| fs::read_to_string(dir.join("version-2").join(name)).ok();

@@ -8,15 +8,19 @@ use std::sync::Arc;
 
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::fault::amount::AmountDistribution;
+use zklab_ensemble::node::secrets::HIDDEN;
 use zklab_scenario::runner::run_with;
 use zklab_scenario::runner::test_options::TestOptions;
 use zklab_scenario::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
-use zklab_scenario::{Case, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict};
+use zklab_scenario::{
+    Case, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict, shell_join,
+};
 
 use super::run::{assign_run_dir, network_for_plan};
 use super::{Context, target_lab};
 use crate::cli::TestArgs;
 use crate::cli::run::{FirstSeed, KeepPolicy};
+use crate::report::Printer;
 use crate::report::run as page;
 use crate::report::terminal::sweep::{self as sweep_report, SweepDisplay};
 use crate::report::terminal::test::{self as report, ApplicationSummary};
@@ -30,10 +34,20 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
     let had_runs = args.runs.exists();
     let home = assign_run_dir(&mut case, &args.runs)?;
 
+    let command_line = shell_join(&Vec::from_iter(std::env::args_os()));
+    if case
+        .subject
+        .as_ref()
+        .is_some_and(|command| command.again.contains(HIDDEN))
+    {
+        RunDir::create(home.path())?.save_private_command(&command_line)?;
+    }
+
+    let out = &context.out.with_user_command(&args.command);
     let verdict = if args.is_per_request() {
-        run_sweep(context, &args, case, options)
+        run_sweep(out, &args, case, options)
     } else {
-        run_once(context, &args, &case, &options)
+        run_once(out, &args, &case, &options)
     };
 
     let should_keep = verdict
@@ -113,12 +127,12 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
 
 /// Runs the command once, with faults for as long as it runs.
 fn run_once(
-    context: &Context,
+    out: &Printer,
     args: &TestArgs,
     case: &Case,
     options: &TestOptions,
 ) -> Result<Verdict, LabError> {
-    report::print_start(&context.out, case, options);
+    report::print_start(out, case, options);
     let record = run_with(case, Some(options));
     target_lab::delete_workload_znodes(case);
     let mut record = record?;
@@ -132,7 +146,7 @@ fn run_once(
     let is_kept = is_kept(args, record.verdict);
     // A failure to write the report must not lose the verdict.
     let _ = is_kept.then(|| page::write_html(&case.folder));
-    report::print_result(&context.out, &record, &summary, is_kept);
+    report::print_result(out, &record, &summary, is_kept);
     Ok(record.verdict)
 }
 
@@ -152,12 +166,11 @@ fn apply_strict(record: &mut RunRecord, summary: &ApplicationSummary) {
 
 /// Runs a sweep, or the one case of `--inject`.
 fn run_sweep(
-    context: &Context,
+    out: &Printer,
     args: &TestArgs,
     mut case: Case,
     options: TestOptions,
 ) -> Result<Verdict, LabError> {
-    let out = &context.out;
     let wanted = &args.sweep;
     let sweep = SweepConfig {
         filter: CaseFilter {

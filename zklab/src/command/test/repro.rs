@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use zklab_ensemble::node::secrets::conceal_arguments;
+use zklab_ensemble::node::secrets::{HIDDEN, conceal_arguments};
 use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_scenario::shell_join;
 
@@ -41,7 +41,8 @@ pub(super) fn without_faults(args: Vec<OsString>, command_len: usize) -> String 
     format!("{options} --calm {command}")
 }
 
-/// Returns zklab's own arguments without the `removed` options, and `--` with the user's command.
+/// Returns zklab's own arguments without the `removed` options, and `--` with the user's program.
+/// Both may be published.
 fn split(
     mut args: Vec<OsString>,
     command_len: usize,
@@ -63,9 +64,16 @@ fn split(
             _ => {}
         }
     }
+
+    let program = shell_join(&command[..1]);
+    let arguments = if command.len() > 1 {
+        format!(" {HIDDEN}")
+    } else {
+        String::new()
+    };
     (
         shell_join(&conceal_arguments(&kept)),
-        format!("-- {}", shell_join(&command)),
+        format!("-- {program}{arguments}"),
     )
 }
 
@@ -82,11 +90,11 @@ mod tests {
         let line = args("/bin/zklab test --seed=1 -n 5 pytest --seed 2");
         assert_eq!(
             with_seed(line, 3, HexSeed(0xab_cdef)),
-            "zklab test -n 5 --seed abcdef -- pytest --seed 2"
+            "zklab test -n 5 --seed abcdef -- pytest …"
         );
         let line = args("zklab test --sweep -j4 --only /a --budget=1m --set a=b -- make -j 2");
         let (before, after) = around_injections(line, 3);
-        assert_eq!([before, after], ["zklab test --set a=b", "-- make -j 2"]);
+        assert_eq!([before, after], ["zklab test --set 'a=…'", "-- make …"]);
         let line = args("zklab test --sweep --allow-errors=75 --verify ./check -- ./app");
         assert_eq!(
             without_faults(line, 1),

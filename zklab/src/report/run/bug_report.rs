@@ -3,7 +3,7 @@
 
 use zklab_base::event::LabEventKind;
 use zklab_base::time_text::{format_duration, format_exact_offset};
-use zklab_ensemble::node::secrets::conceal;
+use zklab_ensemble::node::secrets::conceal_setting;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::ScheduleLine;
 use zklab_scenario::plan::{PlannedStep, StepTrigger};
@@ -85,9 +85,10 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
     }
 
     let settings = plan.setup.settings.config.iter();
-    let settings = String::from_iter(
-        settings.map(|(key, value)| format!(", {}", code(&conceal(&format!("{key}={value}"))))),
-    );
+    let settings =
+        String::from_iter(settings.map(|(key, value)| {
+            format!(", {}", code(&conceal_setting(&format!("{key}={value}"))))
+        }));
     text += &format!(
         "## Steps\n\n1. Start {} voters (n1, …) and {} observers with `tickTime={}`{settings}. Let {} \
          clients send up to {} requests per second ({}).\n",

@@ -128,7 +128,10 @@ pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option
     for warning in &outcome.warnings {
         let mark = paint.yellow("WARN");
         out.stderr_line(&format!("{mark} {}", warning.warning.message));
-        out.stderr_line(&format!("     reproduce: {}", warning.repro));
+        out.stderr_line(&format!(
+            "     reproduce: {}",
+            out.complete_command(&warning.repro)
+        ));
     }
     for notice in &outcome.notices {
         out.stderr_line(&format!("note: {notice}"));
@@ -191,7 +194,10 @@ fn print_group(out: &Printer, group: &FailureGroup<'_>) {
     }
 
     out.stderr_line(&format!("     report: {}/report.html", first.folder));
-    out.stderr_line(&format!("     reproduce: {}", first.repro));
+    out.stderr_line(&format!(
+        "     reproduce: {}",
+        out.complete_command(&first.repro)
+    ));
 }
 
 /// Prints the cases that passed only by a guess, and the output that may show a failed check.

@@ -239,7 +239,10 @@ pub(crate) fn print_result(
         out.stderr_line(&format!("report: {}/report.html", record.folder));
     }
     if record.verdict != Verdict::Pass {
-        out.stderr_line(&format!("reproduce: {}", record.repro));
+        out.stderr_line(&format!(
+            "reproduce: {}",
+            out.complete_command(&record.repro)
+        ));
     }
 }
 

@@ -44,7 +44,10 @@ fn sweep_names_the_request_and_its_command_reproduces_the_failure() {
     let message = "fails when the response to `create /job-*` is lost";
     assert_eq!(finding["message"], message);
     let repro = finding["repro"].as_str().unwrap();
-    assert!(repro.starts_with("zklab test --inject 'drop-response:create /job-*' -- sh -c '"));
+    assert_eq!(
+        repro,
+        "zklab test --inject 'drop-response:create /job-*' -- sh …"
+    );
     let folder = lab.dir.path().join(finding["folder"].as_str().unwrap());
     let html = std::fs::read_to_string(folder.join("report.html")).unwrap();
     for part in ["/job-17; response lost", "class=\"sessions\"", "&lt;b&gt;"] {

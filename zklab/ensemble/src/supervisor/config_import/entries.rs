@@ -11,7 +11,7 @@ use zkd_config::{
 use zklab_base::error::LabError;
 
 use super::files::ConfigDir;
-use crate::node::secrets::is_secret;
+use crate::node::secrets::conceal_flags;
 
 /// The scripts that `zkEnv.sh` and Debian's service read, in their order.
 const SCRIPT_NAMES: [&str; 3] = ["environment", "zookeeper-env.sh", "java.env"];
@@ -76,10 +76,7 @@ impl Entry {
     /// Returns the name for a list, in which related keys are one item.
     pub(super) fn name(&self) -> String {
         match (self.source, self.key.rsplit_once('.')) {
-            (EntrySource::JvmOption, _) => {
-                let name = self.key.split('=').next();
-                name.unwrap_or_default().to_owned()
-            }
+            (EntrySource::JvmOption, _) => conceal_flags(&self.key),
             (_, Some((family, id))) if id.parse::<u64>().is_ok() => format!("{family}.N"),
             (_, Some((store, _))) if store.ends_with("Store") => format!("{store}.*"),
             _ if self.key.starts_with("metricsProvider.") => "metricsProvider.*".to_owned(),
@@ -173,7 +170,7 @@ fn read_flags(dir: &ConfigDir, notes: &mut Vec<String>) -> Result<Vec<Entry>, La
     }
 
     let mut flags = Vec::new();
-    let mut follows_secret = false;
+
     for variable in ["JAVA_OPTS"].iter().chain(&FLAG_VARIABLES) {
         let text = match (*variable, shell.get(variable)) {
             ("ZK_SERVER_HEAP", megabytes) if !megabytes.is_empty() => format!("-Xmx{megabytes}m"),
@@ -189,11 +186,7 @@ fn read_flags(dir: &ConfigDir, notes: &mut Vec<String>) -> Result<Vec<Entry>, La
                     .hint("write the value into a copy of the script"));
             }
 
-            // A blank in a password makes its rest look like an option, which the notes would name.
-            if !follows_secret || flag.source == EntrySource::Property || word.starts_with("-X") {
-                follows_secret = is_secret(&flag.key);
-                flags.push(flag);
-            }
+            flags.push(flag);
         }
     }
     Ok(flags)
