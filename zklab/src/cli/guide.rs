@@ -103,7 +103,8 @@ pub(super) const OPTION_SYNONYMS: [(&str, &str); 8] = [
 
 /// Commands, options that they lack, and an example that does what those options suggest.
 #[rustfmt::skip]
-pub(super) const OPTION_EXAMPLES: [(&str, &str, &str); 3] = [
+pub(super) const OPTION_EXAMPLES: [(&str, &str, &str); 4] = [
+    ("restart", "tick", "restart all --rolling --set tickTime=3000"),
     ("up", "apache java", "up --server apache"),
     ("report", "o out output", "report --html report.html"),
     ("partition", "one-way oneway asymmetric", "one-way 'n1>n2'"),

@@ -51,7 +51,9 @@ fn invalid_change_restarts_nothing_and_an_unknown_key_is_named() {
     let first = pid();
     for (options, problem) in [
         ("--set initLimit=many", "initLimit=many"),
-        ("--set tickTime=5", "--tick"),
+        ("--set tickTime=0", "tickTime=0"),
+        ("--tick 3s", "--set tickTime="),
+        ("--jvm --hard", "needs a value"),
         ("--set snapCount", "key=value"),
         ("--unset snapcount", "did you mean snapCount"),
         ("--unset snapCount=500", "without a value"),
@@ -83,4 +85,20 @@ fn jvm_options_reach_zkd_and_yield_to_a_setting() {
         assert_eq!(output.status.success(), is_accepted, "{setting}");
         lab.expect(0, "down");
     }
+}
+
+#[test]
+fn restart_changes_the_tick_and_jvm_flags() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1 --net loopback --set jute.maxbuffer=8192");
+    let create = format!("cli create /large {}", "x".repeat(9000));
+    assert!(!lab.command(&create).output().unwrap().status.success());
+
+    lab.expect(
+        0,
+        "restart all --set tickTime=3000 --jvm -Djute.maxbuffer=20000",
+    );
+    assert_eq!(have_line(&lab, "tickTime=3000"), [true]);
+    lab.expect(0, &create);
+    lab.expect(0, "down");
 }

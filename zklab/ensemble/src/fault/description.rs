@@ -51,6 +51,9 @@ impl ActionText {
         for (key, value) in &changes.set {
             self = self.option("set", Some(path_to_word(&format!("{key}={value}"))));
         }
+        for flag in &changes.jvm {
+            self = self.option("jvm", Some(flag));
+        }
         (changes.unset.iter()).fold(self, |text, key| text.option("unset", Some(key)))
     }
 

@@ -20,7 +20,7 @@ use super::context::FaultContext;
 use super::definition::{EffectCondition, FaultDefinition, FaultProperties, RequiredLabFeatures};
 use super::description::{ActionText, server_argument};
 use super::disk::PowerCutOptions;
-use super::options::{parse_millis, word_to_path};
+use super::options::{JvmOptionsParser, parse_millis, word_to_path};
 use super::owner::{FindOwner, OwnerArg};
 use super::shape::LabShape;
 use super::signal::{self, FailureMode, Termination, parse_failure_mode};
@@ -371,7 +371,10 @@ pub struct RestartArgs {
     /// Change a setting in each node's zoo.cfg, in that node's turn (repeatable)
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Return a setting to the servers' default (repeatable)
+    /// Add or replace JVM flags in the same way: --jvm -Xmx2g (repeatable)
+    #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true, value_parser = JvmOptionsParser)]
+    jvm: Vec<String>,
+    /// Return a setting to the servers' default, or remove a JVM flag: --unset=-Xmx (repeatable)
     #[arg(long, value_name = "KEY")]
     unset: Vec<String>,
 }
@@ -394,7 +397,7 @@ impl RestartArgs {
             hard: self.hard,
             server,
             named_server,
-            changes: changes.with_absolute_paths()?,
+            changes: changes.with_flags(&self.jvm).with_absolute_paths()?,
         })
     }
 }
@@ -442,6 +445,7 @@ impl FaultDefinition for RestartRequest {
                 self.server.is_some() || self.named_server.is_some(),
             ),
             ("set", !self.changes.set.is_empty()),
+            ("jvm", !self.changes.jvm.is_empty()),
             ("unset", !self.changes.unset.is_empty()),
         ];
         FaultProperties {

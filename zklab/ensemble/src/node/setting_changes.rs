@@ -1,19 +1,22 @@
-//! Changes to the `zoo.cfg` entries of running nodes.
+//! Changes to the `zoo.cfg` entries and the JVM flags of running nodes.
 
 use serde::{Deserialize, Serialize};
 use zklab_base::error::LabError;
 
 use super::Settings;
 use super::config::SERVER_DEFAULTS;
+use super::jvm_flag::JvmFlag;
 use super::settings::{is_member_list_key, parse_setting};
 
-/// The options `--set` and `--unset` of a restart.
+/// The options `--set`, `--jvm` and `--unset` of a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SettingChanges {
     /// Keys to add or replace, with their values.
     pub set: Vec<(String, String)>,
-    /// Keys that return to their defaults.
+    /// JVM flags to add or replace.
+    pub jvm: Vec<String>,
+    /// Keys that return to their defaults, and flags to remove.
     pub unset: Vec<String>,
 }
 
@@ -23,7 +26,11 @@ impl SettingChanges {
     /// # Errors
     /// Fails if an entry is invalid, or a key is both set and unset.
     pub fn parse(set: &[String], unset: &[String]) -> Result<Self, String> {
-        let set = set.iter().map(|entry| parse_setting(entry));
+        let set = set.iter().map(|entry| match entry.split_once('=') {
+            // Only a new lab takes it from an option of its own.
+            Some((key @ "tickTime", value)) => Ok((key.to_owned(), value.to_owned())),
+            _ => parse_setting(entry),
+        });
         let set = set.collect::<Result<Vec<_>, _>>()?;
 
         for key in unset {
@@ -35,7 +42,18 @@ impl SettingChanges {
             }
         }
         let unset = unset.to_vec();
-        Ok(Self { set, unset })
+        Ok(Self {
+            set,
+            unset,
+            jvm: Vec::new(),
+        })
+    }
+
+    /// Adds the flags in the values of `--jvm`.
+    pub(crate) fn with_flags(mut self, values: &[String]) -> Self {
+        let flags = values.iter().flat_map(|flags| flags.split_whitespace());
+        self.jvm.extend(flags.map(str::to_owned));
+        self
     }
 
     /// Returns the edits that turn the text `written` of a `zoo.cfg` into `found`. The member list
@@ -48,7 +66,11 @@ impl SettingChanges {
         let removed = keys.filter(|key| set.iter().all(|(other, _)| other != key));
         let unset = removed.collect();
         set.retain(|entry| !before.contains(entry));
-        Self { set, unset }
+        Self {
+            set,
+            unset,
+            jvm: Vec::new(),
+        }
     }
 
     /// Makes the paths of existing files absolute, because a server has another working directory.
@@ -58,34 +80,45 @@ impl SettingChanges {
     pub(crate) fn with_absolute_paths(self) -> Result<Self, LabError> {
         let mut settings = Settings {
             config: self.set,
+            jvm: self.jvm,
             ..Settings::default()
         };
         settings.make_paths_absolute()?;
 
-        let set = settings.config;
-        Ok(Self { set, ..self })
+        Ok(Self {
+            set: settings.config,
+            jvm: settings.jvm,
+            unset: self.unset,
+        })
     }
 
     /// Returns true if nothing is set or unset.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.set.is_empty() && self.unset.is_empty()
+        self.set.is_empty() && self.jvm.is_empty() && self.unset.is_empty()
+    }
+
+    /// Returns the keys of the entries and the flags that are removed.
+    pub(crate) fn unset_keys(&self) -> impl Iterator<Item = String> {
+        self.unset.iter().map(|word| key_of_flag(word))
     }
 
     /// Changes `settings`. A JVM option for a changed key is removed, because it could take
     /// precedence. An unset key gets the servers' default, as if its line were removed in production.
     pub(crate) fn apply(&self, settings: &mut Settings) {
-        let is_changed = |key: &str| {
-            let mut keys = self.set.iter().map(|(key, _)| key).chain(&self.unset);
-            keys.any(|changed| changed == key)
-        };
-        settings.config.retain(|(key, _)| !is_changed(key));
+        let mut changed = Vec::from_iter(self.set.iter().map(|(key, _)| key.clone()));
+        changed.extend(self.unset_keys());
+        changed.extend(self.jvm.iter().map(|flag| key_of_flag(flag)));
+
+        settings.config.retain(|(key, _)| !changed.contains(key));
         for options in &mut settings.jvm {
             let mut flags = Vec::from_iter(options.split_whitespace());
-            flags.retain(|flag| !key_of_flag(flag).is_some_and(is_changed));
+            flags.retain(|flag| !changed.contains(&key_of_flag(flag)));
             *options = flags.join(" ");
         }
+        settings.omitted.remove(&changed);
 
+        settings.jvm.extend_from_slice(&self.jvm);
         settings.config.extend_from_slice(&self.set);
         for (key, value) in SERVER_DEFAULTS {
             if self.unset.iter().any(|unset| unset == key) {
@@ -97,17 +130,18 @@ impl SettingChanges {
 
 impl Settings {
     /// Returns the keys that the `zoo.cfg` entries and the JVM options set.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
-        let flags = (self.jvm.iter()).flat_map(|options| options.split_whitespace());
-        let entries = self.config.iter().map(|(key, _)| key.as_str());
-        entries.chain(flags.filter_map(key_of_flag))
+    pub(crate) fn keys(&self) -> Vec<String> {
+        let options = self.jvm.iter().chain(&self.omitted.flags);
+        let flags = options.flat_map(|options| options.split_whitespace());
+        let entries = self.config.iter().chain(&self.omitted.config);
+
+        let keys = entries.map(|(key, _)| key.clone());
+        keys.chain(flags.map(key_of_flag)).collect()
     }
 }
 
-/// Returns the key of `zoo.cfg` that a `-D` flag stands for.
-fn key_of_flag(flag: &str) -> Option<&str> {
-    let name = flag.strip_prefix("-D")?.split('=').next()?;
-    Some(name.strip_prefix("zookeeper.").unwrap_or(name))
+fn key_of_flag(flag: &str) -> String {
+    JvmFlag::parse(flag).key()
 }
 
 /// Returns the entries of a `zoo.cfg`, apart from its member list. A key has its last value.
@@ -137,7 +171,29 @@ mod tests {
 
         assert_eq!(
             settings.describe_changes(2000),
-            ["jute.maxbuffer=9", "maxClientCnxns=60", "-Xmx1g -Djute.x=1"]
+            ["jute.maxbuffer=9", "maxClientCnxns=60", "-Xmx1g -Djute.x=…"]
+        );
+    }
+
+    #[test]
+    fn flag_replaces_the_flag_or_the_entry_with_its_key() {
+        let mut settings = Settings {
+            config: vec![("jute.maxbuffer".to_owned(), "100".to_owned())],
+            jvm: vec!["-Xmx1g -Xms1g -XX:+UseG1GC -XX:+AlwaysPreTouch -javaagent:a".to_owned()],
+            ..Settings::default()
+        };
+        let flags = "-Xmx2g -XX:-UseG1GC -Djute.maxbuffer=9 -javaagent:b".to_owned();
+        let changes =
+            SettingChanges::parse(&["tickTime=3".into()], &["-XX:+AlwaysPreTouch".into()]);
+        changes
+            .unwrap()
+            .with_flags(std::slice::from_ref(&flags))
+            .apply(&mut settings);
+
+        assert_eq!(settings.config, [("tickTime".to_owned(), "3".to_owned())]);
+        assert_eq!(
+            settings.jvm.join(" "),
+            format!("-Xms1g -javaagent:a {flags}")
         );
     }
 

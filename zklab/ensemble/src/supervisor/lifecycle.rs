@@ -46,8 +46,9 @@ impl RestartRequest {
         let lab = &owner.ensemble;
         let current = Vec::from_iter(nodes.iter().map(|id| lab.edited_settings(&lab.node(*id))));
         let keys = BTreeSet::from_iter(current.iter().flat_map(Settings::keys));
-        if let Some(key) = (self.changes.unset.iter()).find(|key| !keys.contains(key.as_str())) {
-            let guess = closest_match(key, keys).map(|near| format!("; did you mean {near}?"));
+        if let Some(key) = self.changes.unset_keys().find(|key| !keys.contains(key)) {
+            let near = closest_match(&key, keys.iter().map(String::as_str));
+            let guess = near.map(|near| format!("; did you mean {near}?"));
             let guess = guess.unwrap_or_default();
             let cause =
                 format!("cannot unset {key}: no --set or --jvm has set it for these nodes{guess}");
@@ -72,7 +73,7 @@ impl RestartRequest {
             warnings.extend(found.into_iter().filter(|warning| !known.contains(warning)));
 
             for key in &self.changes.unset {
-                let is_default = after.keys().any(|other| other == key);
+                let is_default = after.keys().contains(key);
                 if !is_default && lab.is_set_by_lab(*id, key) {
                     warnings.insert(format!("the lab needs {key}, and now uses its own value"));
                 }

@@ -12,6 +12,7 @@ use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::apps::AppRequest;
 use zklab_ensemble::disk::InterceptMode;
 use zklab_ensemble::fault::amount::AmountDistribution;
+use zklab_ensemble::fault::options::JvmOptionsParser;
 use zklab_ensemble::node::secrets::conceal_arguments;
 use zklab_ensemble::node::settings::{parse_setting, parse_variable};
 use zklab_ensemble::supervisor::config_import::{ImportedConfig, LabImport};
@@ -107,7 +108,7 @@ pub(crate) struct LabOptions {
     env: Vec<(String, String)>,
     /// Options to append to SERVER_JVMFLAGS, which both servers read: --jvm -Xmx1g (repeatable)
     #[arg(long, value_name = "OPTIONS", allow_hyphen_values = true)]
-    #[arg(hide_short_help = true)]
+    #[arg(value_parser = JvmOptionsParser, hide_short_help = true)]
     jvm: Vec<String>,
     /// Give the lab's own clients this identity too, such as your own super user:
     /// digest:USER:PASSWORD (repeatable)
