@@ -9,6 +9,7 @@ pub mod jvm_flag;
 pub mod kind;
 mod maven;
 mod named_server;
+mod omitted_settings;
 pub mod private_files;
 pub mod process;
 mod public_keys;
@@ -27,6 +28,7 @@ pub use zklab_base::id::VotingRole;
 pub use self::effective_config::EffectiveConfig;
 pub use self::kind::{SERVER_JVMFLAGS, ServerKind};
 pub use self::named_server::NamedServer;
+pub use self::omitted_settings::OmittedSettings;
 pub use self::setting_changes::SettingChanges;
 pub use self::settings::Settings;
 
@@ -60,6 +62,11 @@ impl NodeSpec {
     #[must_use]
     pub fn log_file(&self) -> PathBuf {
         self.dir.join("server.log")
+    }
+
+    /// Returns the file whose presence shows that the node's data is a copy of imported data.
+    pub(crate) fn import_marker(&self) -> PathBuf {
+        self.dir.join("imported")
     }
 
     /// Returns true if the node is a voter.

@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use zkd_config::{Config, FLAG_VARIABLES, Property, jvm_flags, system_properties};
 use zklab_base::error::LabError;
 
-use super::SERVER_JVMFLAGS;
 use super::jvm_flag::is_flag_variable;
 use super::secrets::{HIDDEN, conceal_flags, conceal_setting};
 use super::tls::NodeEntries;
+use super::{OmittedSettings, SERVER_JVMFLAGS};
 
 /// Settings of a server, in the order in which they were given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +33,9 @@ pub struct Settings {
     /// JAAS file with the SASL user of the lab's own clients.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jaas: Option<PathBuf>,
+    /// The settings of an imported ensemble that no server of the lab gets.
+    #[serde(skip_serializing_if = "OmittedSettings::is_empty")]
+    pub omitted: OmittedSettings,
 }
 
 const MEMBER_LIST_HINT: &str =
@@ -219,10 +222,13 @@ impl Settings {
 
     /// Returns the warnings for zkd or for Apache ZooKeeper. Fails if zkd would not start.
     pub(crate) fn warnings_for(&self, is_zkd: bool, tick_ms: u64) -> Result<Vec<String>, LabError> {
-        match is_zkd {
-            true => self.validate_with_tick(tick_ms),
-            false => Ok(self.warnings_for_apache(tick_ms)),
+        if !is_zkd {
+            return Ok(self.warnings_for_apache(tick_ms));
         }
+
+        let warnings = self.validate_with_tick(tick_ms)?;
+        self.check_omitted_for_zkd(tick_ms)?;
+        Ok(warnings)
     }
 
     /// Returns the warnings that also hold for Apache ZooKeeper: those about keys that neither
@@ -293,6 +299,13 @@ impl Settings {
     #[must_use]
     pub(crate) fn reconfig_enabled(&self) -> Option<bool> {
         Some(self.value("reconfigEnabled")?.eq_ignore_ascii_case("true"))
+    }
+
+    /// Returns true if the settings turn off a switch such as `db.autocreate`, which is on by default.
+    pub(super) fn turns_off(&self, key: &str) -> bool {
+        let properties = self.system_properties();
+        let value = properties.get(&format!("zookeeper.{key}"));
+        value.is_some_and(|value| !value.eq_ignore_ascii_case("true"))
     }
 
     /// Returns true if the servers encrypt their messages to each other.

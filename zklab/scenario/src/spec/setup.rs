@@ -82,6 +82,7 @@ impl LabSetup {
                 jvm: jvm.transpose()?.unwrap_or_default(),
                 auth: auth.transpose()?.unwrap_or_default(),
                 jaas: jaas.transpose()?.map(Into::into),
+                ..Settings::default()
             },
             apps: parse_pairs(lab, "apps", AppRequest::parse)?,
             restart_apps_us: restart.transpose()?,
@@ -148,6 +149,8 @@ impl LabSetup {
                     jvm,
                     auth,
                     jaas,
+                    // Only the command that imports them validates them.
+                    omitted: _,
                 },
             apps,
             restart_apps_us,

@@ -205,6 +205,7 @@ impl LabOptions {
                 config.add_settings_to(&mut setup.settings);
             }
         }
+        setup.settings.keep_original_super_user();
         if *disk_writes {
             setup.disks = InterceptMode::Writes;
         } else if *disk_faults {

@@ -70,6 +70,8 @@ pub struct ImportedConfig {
     settings: Settings,
     /// The entries that `settings` has.
     kept: Vec<Entry>,
+    /// The entries that `settings` only validates.
+    omitted: Vec<Entry>,
 }
 
 /// Reason why the lab does not keep an entry, in the order of the notes.
@@ -79,6 +81,7 @@ enum Replacement {
     Directory,
     Certificate,
     Access,
+    SuperUser,
     Metrics,
     OfProcess,
 }
@@ -99,7 +102,8 @@ impl Replacement {
                 Self::Certificate
             }
             _ if key.starts_with("metricsProvider.") => Self::Metrics,
-            "4lw.commands.whitelist" | "DigestAuthenticationProvider.superDigest" => Self::Access,
+            "4lw.commands.whitelist" => Self::Access,
+            "DigestAuthenticationProvider.superDigest" => Self::SuperUser,
             _ => return None,
         })
     }
@@ -110,6 +114,7 @@ impl Replacement {
             Self::Directory => "replaced by the lab's directories",
             Self::Certificate => "replaced by certificates from the lab's CA",
             Self::Access => "replaced, so that the lab can inspect its servers",
+            Self::SuperUser => "replaced by the lab's super user, unless --auth logs in as yours",
             Self::Metrics => "left out, because a downloaded Apache release lacks the classes",
             Self::OfProcess => "left out, as options of the original's JVM",
         }
@@ -172,6 +177,7 @@ impl ImportedConfig {
             notes: Vec::new(),
             settings: Settings::default(),
             kept: Vec::new(),
+            omitted: Vec::new(),
         };
 
         // The lab adds its own CA to the CAs of the clients.
@@ -188,6 +194,7 @@ impl ImportedConfig {
             match Replacement::of(entry) {
                 Some(reason) if !(has_trust_store && is_trust_store(&entry)) => {
                     replaced.push((reason, entry.name()));
+                    config.omit(entry, reason);
                 }
                 _ => config.keep(entry, dir)?,
             }
@@ -234,6 +241,28 @@ impl ImportedConfig {
         Ok(())
     }
 
+    /// Remembers an entry that the lab does not apply, unless it has an equivalent of its own.
+    fn omit(&mut self, entry: &Entry, reason: Replacement) {
+        let is_key_file = entry.key.contains("Store.") || names_file(&entry.key);
+        match reason {
+            Replacement::Address | Replacement::Directory => return,
+            Replacement::Certificate if is_key_file || entry.key.ends_with(".crl") => return,
+            _ => {}
+        }
+
+        let omitted = &mut self.settings.omitted;
+        match entry.source {
+            EntrySource::Line => omitted
+                .config
+                .push((entry.key.clone(), entries::escape(&entry.value))),
+            EntrySource::Property => omitted
+                .flags
+                .push(format!("-D{}={}", entry.key, entry.value)),
+            EntrySource::JvmOption => omitted.flags.push(entry.key.clone()),
+        }
+        self.omitted.push(entry.clone());
+    }
+
     /// Names the lines that change more in a lab than they do on an Apache server elsewhere.
     fn describe_jvm_properties(&self) -> Option<String> {
         let keys = self.settings.config.iter().map(|(key, _)| key.as_str());
@@ -253,6 +282,8 @@ impl ImportedConfig {
 
         settings.config.splice(..0, imported.config);
         settings.jvm.splice(..0, imported.jvm);
+        settings.omitted = imported.omitted;
+        settings.keep_original_super_user();
     }
 
     /// Adds the origin of each imported setting that an error mentions to its hint.
@@ -262,7 +293,8 @@ impl ImportedConfig {
             .cause
             .split(|c: char| !c.is_alphanumeric() && !"._-".contains(c));
         let words = Vec::from_iter(words.map(|word| word.trim_end_matches('.')));
-        let mentioned = (self.kept.iter()).filter(|entry| words.contains(&entry.bare_key()));
+        let entries = self.kept.iter().chain(&self.omitted);
+        let mentioned = entries.filter(|entry| words.contains(&entry.bare_key()));
 
         let origins = mentioned.map(|entry| format!("{} sets {}", entry.place, entry.key));
         let mut hints = Vec::from_iter(origins);

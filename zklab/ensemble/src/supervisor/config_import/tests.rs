@@ -49,7 +49,11 @@ fn nothing_of_the_original_host_reaches_the_settings_and_all_of_it_is_named() {
     let config = import.unwrap().config.unwrap();
     let notes = config.notes.join("\n");
     assert!(
-        !format!("{:?}{notes}", config.settings).contains("prod"),
+        !format!(
+            "{:?}{:?}{notes}",
+            config.settings.config, config.settings.jvm
+        )
+        .contains("prod"),
         "{config:?}"
     );
     for entry in lines.iter().chain(&flags) {
@@ -172,4 +176,87 @@ fn copy_of_the_data_precedes_the_original_and_is_named() {
         dir.path().display()
     )));
     assert!(notes.contains("Apache ignores them in zoo.cfg: jute.maxbuffer"));
+}
+
+/// Returns the settings of a lab that has these options, and imports these lines and flags.
+fn settings_of(lines: &str, flags: &str, mut settings: Settings) -> Settings {
+    let text = format!("{ENSEMBLE}{lines}");
+    let script = format!("SERVER_JVMFLAGS='{flags}'");
+    let (import, _dir) = import(&[("conf/zoo.cfg", &text), ("conf/java.env", &script)]);
+    import
+        .unwrap()
+        .config
+        .unwrap()
+        .add_settings_to(&mut settings);
+    settings
+}
+
+#[test]
+fn zkd_must_accept_the_settings_that_the_lab_leaves_out() {
+    for (lines, flags, rejected) in [
+        ("metricsProvider.httpsPort=7443", "", Some("httpsPort")),
+        (
+            "DigestAuthenticationProvider.superDigest=x",
+            "",
+            Some("superDigest"),
+        ),
+        (
+            "sslQuorum=true\nssl.quorum.context.supplier.class=a.B",
+            "",
+            Some("supplier"),
+        ),
+        (
+            "",
+            "-Dzookeeper.DigestAuthenticationProvider.superDigest=x",
+            Some("superDigest"),
+        ),
+        (
+            "metricsProvider.httpPort=7000\n4lw.commands.whitelist=ruok",
+            "-Xloggc:/p -Da=b",
+            None,
+        ),
+        (
+            "sslQuorum=true\nssl.quorum.keyStore.location=/a\nssl.quorum.crl=true",
+            "",
+            None,
+        ),
+    ] {
+        let settings = settings_of(lines, flags, Settings::default());
+        assert!(settings.warnings_for(false, 500).is_ok(), "{lines}{flags}");
+
+        let cause = settings
+            .warnings_for(true, 500)
+            .err()
+            .map(|error| error.cause);
+        assert_eq!(
+            cause.is_some(),
+            rejected.is_some(),
+            "{lines}{flags}: {cause:?}"
+        );
+        assert!(
+            cause
+                .unwrap_or_default()
+                .contains(rejected.unwrap_or_default())
+        );
+    }
+
+    let mut given = Settings::default();
+    given.add_unless_set("metricsProvider.httpsPort", "");
+    let settings = settings_of("metricsProvider.httpsPort=7443", "", given);
+    assert!(settings.warnings_for(true, 500).is_ok());
+}
+
+#[test]
+fn original_super_user_stays_if_the_lab_has_its_password() {
+    let entry = "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+    for (lines, flags) in [(entry, String::new()), ("", format!("-Dzookeeper.{entry}"))] {
+        for (identity, is_kept) in [("digest:super:test", true), ("digest:super:other", false)] {
+            let given = Settings {
+                auth: vec![identity.to_owned()],
+                ..Settings::default()
+            };
+            let settings = settings_of(lines, &flags, given);
+            assert_eq!(settings.allows_lab_super_user(), !is_kept, "{identity}");
+        }
+    }
 }
