@@ -230,6 +230,7 @@ impl Ensemble {
         let apps = self.apps.iter();
         apps.map(|app| address_variable(&app.request.name, address(app.place)))
             .chain(tls::variables(&secure, tls_files.as_ref()))
+            .chain(self.super_user_variable())
             .chain(own.map(|(name, value)| (name.to_owned(), value)))
             .collect()
     }

@@ -102,6 +102,10 @@ pub struct LabSpec {
     /// The identity of the lab's own clients.
     #[serde(default)]
     pub login: Login,
+    /// Whether the servers hold a copy of imported data, which only the lab's owner may read.
+    pub has_imported_data: bool,
+    /// `user:password` of the lab's super user.
+    pub super_user: String,
     /// Applications to run in the lab, each with the path of its log file.
     #[serde(default)]
     pub apps: Vec<(AppRequest, PathBuf)>,
@@ -305,7 +309,9 @@ impl Ensemble {
     /// # Errors
     /// Fails if a file or directory cannot be written.
     pub(crate) fn write_configuration(&self) -> Result<(), LabError> {
-        self.nodes().iter().try_for_each(config::prepare)?;
+        for node in self.nodes().iter() {
+            config::prepare(node, self.spec.has_imported_data)?;
+        }
         self.write_zoo_cfgs()
     }
 
@@ -329,6 +335,7 @@ impl Ensemble {
         node.server = self.server_program(id);
         let settings = &self.edited_settings(&node);
         self.store_credentials()?;
+        config::provide_version_dir(&node, settings)?;
 
         let disk = self.disk(id)?;
         if let Some(disk) = &disk {

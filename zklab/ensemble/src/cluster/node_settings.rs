@@ -87,8 +87,17 @@ impl Ensemble {
     /// Stores the credentials that the nodes' current settings require of the lab's clients.
     pub(super) fn store_credentials(&self) -> Result<(), LabError> {
         let settings = Vec::from_iter(self.ids().into_iter().map(|id| self.settings_of(id)));
-        let stored = self.spec.login.store(&credentials::for_nodes(&settings)?);
+        let credentials = credentials::for_nodes(&settings, &self.spec.super_user)?;
+        let stored = self.spec.login.store(&credentials);
         stored.doing(|| "cannot store the credentials of the lab's clients".to_owned())
+    }
+
+    /// Returns the variable that gives the user's programs the lab's super user, if its password is
+    /// not the public one.
+    pub(crate) fn super_user_variable(&self) -> Option<(String, String)> {
+        let is_needed =
+            self.spec.has_imported_data && self.any_node_has(Settings::allows_lab_super_user);
+        is_needed.then(|| ("ZKLAB_SUPER_USER".to_owned(), self.spec.super_user.clone()))
     }
 
     /// Adopts the user's edits of the node's `zoo.cfg`, and returns its settings.
@@ -109,6 +118,7 @@ impl Ensemble {
             nodes: &self.nodes(),
             tick_ms: self.spec.tick_ms,
             net: &*self.net,
+            super_user: &self.spec.super_user,
             settings: &Settings::default(),
             is_dynamic: false,
         };
@@ -121,6 +131,7 @@ impl Ensemble {
             nodes: &self.nodes(),
             tick_ms: self.spec.tick_ms,
             net: &*self.net,
+            super_user: &self.spec.super_user,
             settings: &settings,
             is_dynamic: self.allows_reconfig(&settings),
         };

@@ -35,6 +35,8 @@ async fn feed_events_precede_exit_event() {
         login: Default::default(),
         name: "x".to_owned(),
         tick_ms: 200,
+        has_imported_data: false,
+        super_user: String::new(),
         data_dir: dir.path().to_owned(),
         keep_data: false,
         disks: InterceptMode::No,

@@ -16,8 +16,13 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 use zkd_proto::client::SessionState;
+use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::Zxid;
+use zkd_proto::jute::Record;
 use zkd_proto::log;
+use zkd_proto::record::data::Acl;
+use zkd_proto::record::opcode::OpCode;
+use zkd_proto::record::proto::{CreateRequest, PathVersionRequest};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::LabError;
 use zklab_base::event::{HexZxid, Role};
@@ -113,6 +118,8 @@ struct WriterState {
     attempted: i32,
     /// The current session has created the znode.
     has_znode: bool,
+    /// The znode is persistent, because the servers allow a local session no ephemerals.
+    is_persistent: bool,
     /// The first acknowledgement of each epoch, in order.
     first_ack_per_epoch: Vec<AckedWrite>,
     /// Node that sent the last acknowledgement.
@@ -132,10 +139,12 @@ struct WriterState {
 }
 
 impl WriterState {
-    /// Forgets the znode, which the session's expiry has deleted. The statistics keep growing.
+    /// Forgets an ephemeral znode, which the expiry has deleted. The statistics keep growing.
     fn on_session_expired(&mut self) {
         self.stats.sessions_lost += 1;
-        (self.acked, self.attempted, self.has_znode) = (0, 0, false);
+        if !self.is_persistent {
+            (self.acked, self.attempted, self.has_znode) = (0, 0, false);
+        }
     }
 }
 
@@ -526,7 +535,10 @@ impl Writer {
             }
 
             match error {
-                None if *self.stop.borrow() => return Some(session),
+                None if *self.stop.borrow() => {
+                    self.delete_persistent_znode(&mut session).await;
+                    return Some(session);
+                }
                 None => connected = false,
                 Some(SessionError::Expired) => self.on_session_expired(),
                 Some(error @ (SessionError::Refused(_) | SessionError::Garbled(_))) => {
@@ -548,7 +560,7 @@ impl Writer {
         session: &mut Session,
     ) -> Option<SessionError> {
         if !lock(&self.shared_state).has_znode {
-            match session.create_ephemeral(&self.path, b"0").await {
+            match self.create_znode(session).await {
                 Ok(zxid) => self.record_ack(node, zxid, false),
                 Err(SessionError::Refused(code)) if code == NODE_EXISTS => {}
                 Err(error) => return Some(error),
@@ -597,6 +609,41 @@ impl Writer {
             tokio::time::sleep(WRITE_INTERVAL).await;
         }
         None
+    }
+
+    async fn create_znode(&self, session: &mut Session) -> Result<Zxid, SessionError> {
+        let created = session.create_ephemeral(&self.path, b"0").await;
+        let is_local = |code: &i32| *code == ErrorCode::EphemeralOnLocalSession.code();
+        if !matches!(&created, Err(SessionError::Refused(code)) if is_local(code)) {
+            return created;
+        }
+
+        lock(&self.shared_state).is_persistent = true;
+        let request = CreateRequest {
+            path: self.path.clone(),
+            data: Some("0".into()),
+            acl: Some(Acl::open()),
+            flags: 0,
+        };
+        let (zxid, _) = session
+            .call(OpCode::Create, |out| request.encode(out))
+            .await?;
+        Ok(zxid)
+    }
+
+    async fn delete_persistent_znode(&self, session: &mut Session) {
+        if !lock(&self.shared_state).is_persistent {
+            return;
+        }
+
+        let request = PathVersionRequest {
+            path: self.path.clone(),
+            version: -1,
+        };
+        // The path is unique, so a znode that stays disturbs no later writer.
+        let _ = session
+            .call(OpCode::Delete, |out| request.encode(out))
+            .await;
     }
 
     fn record_ack(&self, node: NodeId, zxid: Zxid, is_set_data: bool) {

@@ -4,15 +4,13 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
 
+use zkd_state::auth::digest_id;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_net::links::Network;
 
+use super::omitted_settings::SUPER_DIGEST_KEY;
 use super::tls::NodeEntries;
 use super::{NodeSpec, Settings, VotingRole, private_files};
-
-/// `user:password` of the super user as which the lab's own clients log in.
-pub(crate) const SUPER_USER: &str = "zklab:zklab";
-const SUPER_DIGEST: &str = "zklab:LMVmJpi+FWHl0LMOGcmm9a4KX1g=";
 
 /// The `initLimit` of a lab, unless the user sets one.
 pub(super) const INIT_LIMIT: u32 = 10;
@@ -43,6 +41,8 @@ pub struct CommonConfig<'a> {
     pub settings: &'a Settings,
     /// Whether the lab changes membership with `reconfig`.
     pub is_dynamic: bool,
+    /// `user:password` of the lab's super user.
+    pub super_user: &'a str,
 }
 
 /// Renders the `zoo.cfg` of `node`.
@@ -78,13 +78,13 @@ fn base_entries(node: &NodeSpec, common: CommonConfig<'_>) -> Vec<(String, Strin
     line("tickTime", &common.tick_ms);
     line("initLimit", &INIT_LIMIT);
     line("syncLimit", &SYNC_LIMIT);
-    line("dataDir", &node.data_dir().display());
+    line("dataDir", &escape_value(&node.data_dir().to_string_lossy()));
     line("maxClientCnxns", &0);
     line("4lw.commands.whitelist", &"*");
     line("admin.enableServer", &false);
     line("autopurge.purgeInterval", &1);
     if common.settings.allows_lab_super_user() {
-        line("DigestAuthenticationProvider.superDigest", &SUPER_DIGEST);
+        line(SUPER_DIGEST_KEY, &digest_id(common.super_user));
     }
 
     if common.nodes.len() == 1 {
@@ -109,6 +109,12 @@ fn base_entries(node: &NodeSpec, common: CommonConfig<'_>) -> Vec<(String, Strin
     lines
 }
 
+/// Escapes a value for one line of `zoo.cfg`.
+pub(crate) fn escape_value(value: &str) -> String {
+    let value = value.replace('\\', "\\u005c");
+    value.replace('\n', "\\n").replace('\r', "\\r")
+}
+
 /// Returns the value of a node's `server.N` line.
 #[must_use]
 pub(crate) fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
@@ -122,13 +128,19 @@ pub(crate) fn server_line(node: &NodeSpec, net: &dyn Network) -> String {
 }
 
 /// Creates the node's data directory and `myid`, and removes saved dynamic configurations. Existing
-/// data is kept.
+/// data is kept. If the lab has imported data, only its owner can enter the directory.
 ///
 /// # Errors
 /// Fails if a file or directory cannot be created or removed.
-pub fn prepare(node: &NodeSpec) -> Result<(), LabError> {
+pub fn prepare(node: &NodeSpec, has_imported_data: bool) -> Result<(), LabError> {
     let data = node.data_dir();
-    fs::create_dir_all(&data).doing(|| format!("cannot create {}", data.display()))?;
+    let created = if has_imported_data {
+        private_files::create_dir(&data).and_then(|()| fs::write(node.import_marker(), ""))
+    } else {
+        fs::create_dir_all(&data)
+    };
+    created.doing(|| format!("cannot create {}", data.display()))?;
+
     let myid = data.join("myid");
     fs::write(&myid, format!("{}\n", node.id.sid()))
         .doing(|| format!("cannot write {}", myid.display()))?;
@@ -148,6 +160,32 @@ pub fn prepare(node: &NodeSpec) -> Result<(), LabError> {
     Ok(())
 }
 
+/// Creates the directory that `datadir.autocreate=false` forbids the server to create, as an operator
+/// does on a new disk.
+///
+/// # Errors
+/// Fails if the directory cannot be created.
+pub(crate) fn provide_version_dir(node: &NodeSpec, settings: &Settings) -> Result<(), LabError> {
+    let dir = node.data_dir().join("version-2");
+    if settings.turns_off("datadir.autocreate") {
+        fs::create_dir_all(&dir).doing(|| format!("cannot create {}", dir.display()))?;
+    }
+    Ok(())
+}
+
+/// Lets a server of a new ensemble create its database despite `db.autocreate=false`, as
+/// `zkServer-initialize.sh` does. The server removes the file.
+///
+/// # Errors
+/// Fails if the file cannot be written.
+pub(crate) fn allow_new_database(node: &NodeSpec, settings: &Settings) -> Result<(), LabError> {
+    let file = node.data_dir().join("initialize");
+    if settings.turns_off("db.autocreate") {
+        fs::write(&file, "").doing(|| format!("cannot write {}", file.display()))?;
+    }
+    Ok(())
+}
+
 /// Returns the configuration file to start the server with.
 ///
 /// With `reconfigEnabled`, a server moves the member list out of its configuration file, but
@@ -163,7 +201,7 @@ pub(crate) fn startup_file(node: &NodeSpec) -> Result<PathBuf, LabError> {
     let text = fs::read_to_string(&config).unwrap_or_default();
     if node.server.is_apache_3_4() {
         let copy = node.dir.join("zoo-3.4.cfg");
-        fs::write(&copy, in_syntax_of_3_4(&text, node))
+        private_files::write(&copy, in_syntax_of_3_4(&text, node))
             .doing(|| format!("cannot write {}", copy.display()))?;
         return Ok(copy);
     }
@@ -251,6 +289,7 @@ mod tests {
         let net = Loopback::claim(&[]).unwrap();
         let common = CommonConfig {
             is_dynamic: false,
+            super_user: "a:b",
             nodes: &nodes,
             tick_ms: 2000,
             net: &net,
@@ -284,6 +323,7 @@ mod tests {
         let net = Loopback::claim(&[]).unwrap();
         let common = CommonConfig {
             is_dynamic: false,
+            super_user: "a:b",
             nodes: &nodes,
             tick_ms: 500,
             net: &net,

@@ -12,16 +12,28 @@ use zklab_net::probe::login::Credentials;
 use zklab_net::probe::session::SessionError;
 
 use super::Settings;
-use super::config::SUPER_USER;
 
 /// The system property that names a JAAS file.
 const JAAS_PROPERTY: &str = "java.security.auth.login.config";
+
+/// `user:password` of the super user of a lab without imported data.
+pub(crate) const PUBLIC_SUPER_USER: &str = "zklab:zklab";
+
+/// Returns `user:password` of a super user whose password only this lab has.
+///
+/// # Errors
+/// Fails if the host has no random numbers.
+pub(crate) fn draw_super_user() -> Result<String, LabError> {
+    let mut bytes = [0; 16];
+    openssl::rand::rand_bytes(&mut bytes).doing(|| "cannot generate a password".to_owned())?;
+    Ok(format!("zklab:{:032x}", u128::from_be_bytes(bytes)))
+}
 
 /// Returns the credentials for a lab whose nodes have these settings.
 ///
 /// # Errors
 /// Fails if the value of `--auth` or the file of `--jaas` is invalid.
-pub(crate) fn for_nodes(nodes: &[Settings]) -> Result<Credentials, LabError> {
+pub(crate) fn for_nodes(nodes: &[Settings], super_user: &str) -> Result<Credentials, LabError> {
     let Some(first) = nodes.first() else {
         return Ok(Credentials::default());
     };
@@ -31,7 +43,7 @@ pub(crate) fn for_nodes(nodes: &[Settings]) -> Result<Credentials, LabError> {
     let mut identities = Vec::new();
     let lacks_digest = |properties| is(properties, "DigestAuthenticationProvider.enabled", "false");
     if !properties.iter().any(lacks_digest) {
-        identities.push(("digest".to_owned(), SUPER_USER.to_owned()));
+        identities.push(("digest".to_owned(), super_user.to_owned()));
     }
     for text in &first.auth {
         identities.push(parse_identity(text).map_err(LabError::usage)?);
@@ -156,7 +168,8 @@ mod tests {
             };
 
             for settings in [in_file, in_flags] {
-                let credentials = for_nodes(&[Settings::default(), settings]).unwrap();
+                let credentials =
+                    for_nodes(&[Settings::default(), settings], PUBLIC_SUPER_USER).unwrap();
                 let expected = is_required.then(|| ("app".to_owned(), "pw".to_owned()));
                 assert_eq!(credentials.sasl, expected, "{entries:?}");
             }

@@ -27,6 +27,10 @@ use super::{NodeSpec, SERVER_JVMFLAGS, Settings, config, descendants};
 use crate::clock_skew::TimedWaitHandler;
 use crate::disk::NodeDisk;
 
+/// Heap of a JVM with imported data, unless the user sets one. It is the default of `zkServer.sh`,
+/// with which the original holds that data.
+const IMPORTED_DATA_HEAP: &str = "-Xmx1000m";
+
 /// A newly started server process.
 #[derive(Debug)]
 pub struct SpawnedServer {
@@ -151,10 +155,14 @@ pub fn spawn(
         (None, None)
     };
 
+    let mut with_heap = settings.clone();
+    if node.import_marker().exists() && settings.jvm_flags().is_none() {
+        with_heap.jvm.insert(0, IMPORTED_DATA_HEAP.to_owned());
+    }
     let (program, arguments) = node.server.command(
         &config::startup_file(node)?,
         feed_writer.as_ref().map(AsRawFd::as_raw_fd),
-        settings,
+        &with_heap,
     );
     let mut command = Command::new(&program);
     use_english_messages(&mut command);

@@ -531,6 +531,7 @@ impl Lab {
             clocks: ensemble.spec.follows_clocks,
             relay: ensemble.relay_info(),
             tls_files: ClientFiles::of_lab(&ensemble.spec.data_dir),
+            super_user_variable: ensemble.super_user_variable(),
             apps: ensemble
                 .apps
                 .iter()

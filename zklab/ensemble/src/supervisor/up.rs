@@ -32,8 +32,8 @@ use super::{Lab, ProgressSink, network_setup, start_failure};
 use crate::cluster::target::network_slot;
 use crate::cluster::{Ensemble, LabSpec, apps};
 use crate::disk::{InterceptMode, free_space as memory};
-use crate::node::credentials::lockout_error;
-use crate::node::{NodeSpec, ServerKind, VotingRole, tls};
+use crate::node::credentials::{self, lockout_error};
+use crate::node::{NodeSpec, ServerKind, VotingRole, config, tls};
 use crate::syscall::seccomp;
 
 /// Path of the znode that the first write creates.
@@ -93,7 +93,18 @@ pub(crate) fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabP
         net.admit(network_slot(index))?;
     }
 
+    // A directory of `--data` keeps an earlier lab's import.
+    let has_imported_data =
+        request.from.is_some() || nodes.iter().any(|node| node.import_marker().exists());
+    let super_user = if has_imported_data {
+        credentials::draw_super_user()?
+    } else {
+        credentials::PUBLIC_SUPER_USER.to_owned()
+    };
+
     let spec = LabSpec {
+        has_imported_data,
+        super_user,
         name: request.name.clone(),
         tick_ms: request.tick_ms,
         data_dir,
@@ -162,7 +173,13 @@ async fn start_servers(
 ) -> Result<UpReport, LabError> {
     let ensemble = &lab.ensemble;
     let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
+    let nodes = ensemble.nodes();
+    let is_new = (nodes.iter()).all(|node| !node.data_dir().exists());
     ensemble.write_configuration()?;
+    for node in nodes.iter().filter(|_| is_new) {
+        config::allow_new_database(node, &request.settings)?;
+    }
+
     let mut steps = Vec::new();
     if request.one_by_one {
         for id in ensemble.ids() {

@@ -20,7 +20,10 @@ impl UpRequest {
     /// Fails if an option is invalid, or cannot apply to this lab.
     pub fn validate(&self) -> Result<Vec<String>, LabError> {
         self.check_nodes()?;
-        credentials::for_nodes(std::slice::from_ref(&self.settings))?;
+        credentials::for_nodes(
+            std::slice::from_ref(&self.settings),
+            credentials::PUBLIC_SUPER_USER,
+        )?;
         self.check_network()?;
         (self.servers()).try_for_each(|server| self.settings.check_tls_support(server))?;
 

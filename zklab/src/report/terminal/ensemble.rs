@@ -77,7 +77,7 @@ pub fn up(out: &Printer, report: &UpReport) {
     if let Some(from) = &report.from {
         out.line(&format!("  {}", describe_import(from)));
         if from.has_lab_super_user {
-            out.line("  any user of this host can read the copy as the super user zklab:zklab");
+            out.line("  the super user has a random password; `zklab env` prints it");
         }
     }
 

@@ -228,9 +228,3 @@ fn read_text(file: &Path) -> Result<String, LabError> {
     zkd_config::decode_text(bytes)
         .map_err(|why| LabError::usage(format!("{}: {why}", file.display())))
 }
-
-/// Escapes a value for one line of `zoo.cfg`.
-pub(super) fn escape(value: &str) -> String {
-    let value = value.replace('\\', "\\u005c");
-    value.replace('\n', "\\n").replace('\r', "\\r")
-}

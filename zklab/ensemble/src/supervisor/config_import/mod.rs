@@ -20,7 +20,7 @@ use self::files::ConfigDir;
 pub use self::shape::EnsembleShape;
 use super::import::ImportSource;
 use crate::node::Settings;
-use crate::node::config::SERVER_DEFAULTS;
+use crate::node::config::{SERVER_DEFAULTS, escape_value};
 use crate::node::setting_values::names_file;
 use crate::node::settings::{is_jvm_property, parse_setting};
 use crate::node::tls::SECURE_CLIENT_PORT;
@@ -228,7 +228,7 @@ impl ImportedConfig {
 
         match entry.source {
             EntrySource::Line => {
-                let text = format!("{}={}", entry.key, entries::escape(&value));
+                let text = format!("{}={}", entry.key, escape_value(&value));
                 let setting = parse_setting(&text).map_err(|_| {
                     entry.error("invalid key; correct the line, or make it a comment")
                 })?;
@@ -254,7 +254,7 @@ impl ImportedConfig {
         match entry.source {
             EntrySource::Line => omitted
                 .config
-                .push((entry.key.clone(), entries::escape(&entry.value))),
+                .push((entry.key.clone(), escape_value(&entry.value))),
             EntrySource::Property => omitted
                 .flags
                 .push(format!("-D{}={}", entry.key, entry.value)),

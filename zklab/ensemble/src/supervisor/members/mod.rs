@@ -237,7 +237,7 @@ fn create_node(lab: &Lab, spec: &NodeSpec, use_reconfig: bool) -> Result<(), Lab
         .save_cleanup_list(ensemble.ids(), ensemble.spec.keep_data)
         .and_then(|()| {
             if use_reconfig {
-                crate::node::config::prepare(spec)?;
+                crate::node::config::prepare(spec, ensemble.spec.has_imported_data)?;
                 ensemble.write_zoo_cfgs()
             } else {
                 ensemble.write_configuration()

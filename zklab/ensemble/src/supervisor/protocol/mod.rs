@@ -442,7 +442,7 @@ pub struct ImportedData {
     /// Why zklab cannot load the data, although the servers can. `zxid` and `znodes` are then 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unreadable: Option<String>,
-    /// Whether the lab's super user, whose password is public, can access the data.
+    /// Whether the servers have the lab's super user, whose password `zklab env` prints.
     #[serde(default)]
     pub has_lab_super_user: bool,
     /// Time to copy the data for all servers, in milliseconds.
@@ -514,6 +514,9 @@ pub struct LabInfo {
     /// The files for TLS clients, if the lab has issued certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_files: Option<ClientFiles>,
+    /// The variable with the lab's super user, if its password is not the public one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub super_user_variable: Option<(String, String)>,
     /// The lab's nodes.
     pub nodes: Vec<NodeInfo>,
     /// The lab's applications.
@@ -536,7 +539,7 @@ impl LabInfo {
     }
 
     /// Returns the environment variables that hold the addresses of the applications and of the TLS
-    /// ports, and the files for those ports.
+    /// ports, the files for those ports, and a private super user.
     pub fn address_variables(&self) -> impl Iterator<Item = (String, String)> {
         let secure = self
             .nodes
@@ -548,6 +551,7 @@ impl LabInfo {
                 &Vec::from_iter(secure),
                 self.tls_files.as_ref(),
             ))
+            .chain(self.super_user_variable.clone())
     }
 
     /// Returns the client address of each node.
