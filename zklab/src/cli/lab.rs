@@ -41,7 +41,7 @@ pub struct UpArgs {
     #[arg(long, value_name = "PID")]
     #[arg(hide_short_help = true)]
     pub owner: Option<u32>,
-    /// Startup timeout (default: 10s; 60s for Apache ZooKeeper)
+    /// Startup timeout (default: 10s without progress; 60s for Apache ZooKeeper)
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     #[arg(hide_short_help = true)]
     pub timeout: Option<Duration>,

@@ -35,7 +35,7 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, LabEr
     request.validate()?;
     let net = request.net;
     let is_attached = request.lease;
-    let request = Request::Up(request);
+    let request = Request::Up(Box::new(request));
 
     let mut connection = Connection::launch(net)?;
     let started: Result<Option<UpReport>, LabError> = {
@@ -82,7 +82,8 @@ fn build_up_request(context: &Context, args: &UpArgs) -> Result<UpRequest, LabEr
     let default_timeout = Duration::from_secs(if servers.has_apache() { 60 } else { 10 });
     Ok(UpRequest {
         seed: args.seed.map_or_else(super::seed::draw, Ok)?.0,
-        timeout_ms: millis(args.timeout.unwrap_or(default_timeout)),
+        timeout_ms: millis(default_timeout),
+        limit_ms: args.timeout.map(millis),
         one_by_one: args.one_by_one,
         clocks: true,
         asked_us: context.started_us,

@@ -16,6 +16,7 @@ pub mod faults;
 mod members;
 mod node_settings;
 pub mod poll;
+pub mod progress;
 mod quorum;
 mod relay;
 mod roles;
@@ -26,7 +27,7 @@ pub(crate) mod target;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
@@ -185,6 +186,8 @@ pub struct Ensemble {
     terminating_targets: watch::Sender<Vec<Target>>,
     /// Whether the lab is stopping, so that no process may be started.
     is_closing: AtomicBool,
+    /// When a server last made progress in loading its data, on the monotonic clock.
+    last_loading_us: AtomicU64,
     /// The disks whose system calls are intercepted, by node.
     disks: Mutex<BTreeMap<NodeId, Arc<NodeDisk>>>,
     /// Earlier contents of the nodes' small files, which a disk fault can put back.
@@ -251,6 +254,7 @@ impl Ensemble {
             faults: Mutex::default(),
             terminating_targets: watch::Sender::default(),
             is_closing: AtomicBool::new(false),
+            last_loading_us: AtomicU64::new(0),
             disks: Mutex::default(),
             older_copies: OlderCopies::default(),
             timed_waits: Mutex::default(),
@@ -374,6 +378,7 @@ impl Ensemble {
         if feed.is_none() {
             tokio::spawn(Arc::clone(self).poll_until_exit(id, handle));
         }
+        tokio::spawn(Arc::clone(self).follow_loading(id, handle));
         if !self.spec.is_measured {
             tokio::spawn(Arc::clone(self).record_older_copies(id, handle, node.data_dir()));
         }

@@ -208,7 +208,7 @@ pub struct FaultStatus {
 pub(crate) fn server_name(lab: &Ensemble, nodes: &[NodeStatus]) -> String {
     let mut names: Vec<String> = Vec::new();
     for node in nodes {
-        let server = lab.node(node.id).server;
+        let server = lab.server_program(node.id);
         let name = match &node.version {
             Some(version) => format!("{} {version}", server.name()),
             None => server.name().to_owned(),

@@ -62,11 +62,32 @@ pub struct ActionReport {
     /// `restart --rolling`: the longest time without an acknowledged write.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub writes_paused_ms: Option<f64>,
-    /// `restart`: warnings about the new settings, and about what was not measured.
+    /// Warnings about new settings, about what was not measured, and about a wait that gave up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// Exit status of the command.
     pub exit: Exit,
+}
+
+/// Start of the warning about a wait that gave up.
+pub const GAVE_UP: &str = "stopped waiting for ";
+
+impl ActionReport {
+    /// Records that some of these nodes have not served within the lab's rejoin timeout.
+    pub(crate) fn record_timeout(&mut self, lab: &Ensemble, nodes: &[NodeId]) {
+        let late = nodes.iter().filter(|id| !lab.reported_state(**id).serving);
+        let names = Vec::from_iter(late.map(NodeId::to_string)).join(", ");
+        let names = if names.is_empty() {
+            "the servers"
+        } else {
+            &names
+        };
+
+        let timeout = lab.describe_rejoin_timeout();
+        self.warnings
+            .push(format!("{GAVE_UP}{names} to serve, after {timeout}"));
+        self.exit = Exit::Missed;
+    }
 }
 
 /// Probes the ensemble and returns the nodes that the selectors match, with the status.

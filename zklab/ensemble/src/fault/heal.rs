@@ -31,8 +31,8 @@ use crate::cluster::target::Target;
 /// Maximum time to wait for the first packet on a reopened link.
 const FIRST_PACKET_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum time that `--wait` waits for the servers to catch up.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for which `--wait` waits for the servers to catch up, unless their settings allow more.
+const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 /// Arguments of `zklab heal`.
 #[derive(Debug, Args)]
@@ -366,7 +366,7 @@ async fn wait_until_caught_up(
         _ => lab.ids(),
     };
 
-    let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+    let timeout = CATCH_UP_TIMEOUT_MIN.max(lab.rejoin_timeout());
     let mut poller = ZxidPoller::new();
     lab.await_accounted().await;
     loop {
@@ -384,7 +384,7 @@ async fn wait_until_caught_up(
                 && !lagging.iter().any(|lag| reachable.contains(&lag.node))
                 && !nodes.iter().any(|node| live.builder.is_catching_up(*node))
         };
-        if has_caught_up || Instant::now() >= deadline {
+        if has_caught_up || lab.has_stalled(begin_us, timeout) {
             return Ok((has_caught_up, lagging));
         }
         poller.pause(lab).await;

@@ -26,9 +26,10 @@ pub struct AddArgs {
     /// as the first node)
     #[arg(long, value_name = "PATH")]
     server: Option<String>,
-    /// Remove the node again if it is not serving within this time
-    #[arg(long, default_value = "30s", value_parser = parse_timeout_ms, value_name = "DURATION")]
-    timeout: u64,
+    /// Remove the node again if it is not serving within this time (default: as long as the servers'
+    /// settings allow)
+    #[arg(long, value_parser = parse_timeout_ms, value_name = "DURATION")]
+    timeout: Option<u64>,
 }
 
 impl AddArgs {
@@ -56,8 +57,8 @@ pub struct AddRequest {
     /// The server program; by default that of the first node.
     #[serde(default)]
     pub server: Option<ServerKind>,
-    /// Maximum time for the node to start serving, in milliseconds.
-    pub timeout_ms: u64,
+    /// Maximum time for the node to start serving, in milliseconds, if the user has set one.
+    pub timeout_ms: Option<u64>,
 }
 
 impl FaultDefinition for AddRequest {

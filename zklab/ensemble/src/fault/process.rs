@@ -1,12 +1,11 @@
 //! Process faults: killing, stopping and pausing servers, and simulated host failures.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use clap::Args;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{Exit, LabError, closest_match};
 use zklab_base::event::FaultKind;
@@ -30,9 +29,6 @@ use crate::cluster::status::{NodeState, Status};
 use crate::cluster::target::{self, Target};
 use crate::disk::InterceptMode;
 use crate::node::{NamedServer, ServerKind, SettingChanges};
-
-/// Maximum time for a server to start serving.
-pub const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Selection of the nodes that a command acts on.
 #[derive(Debug, Args)]
@@ -636,9 +632,11 @@ async fn await_recovery(lab: &Ensemble, report: &mut ActionReport, verb: &str) {
         };
     }
 
-    let deadline = Instant::now() + SERVE_TIMEOUT;
     let has_recovered = |lab: &Ensemble| have_rejoined(lab, &released);
-    if !lab.wait_until(deadline, has_recovered).await || released.len() < report.nodes.len() {
+    if !lab.wait_for_rejoin(has_recovered).await {
+        report.record_timeout(lab, &released);
+    }
+    if released.len() < report.nodes.len() {
         report.exit = Exit::Missed;
     }
 

@@ -31,7 +31,8 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// when that call returns.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Maximum time for a server to shut down gracefully.
+/// Maximum time for a process to shut down gracefully. A server that must first write its data gets
+/// the time that its settings allow for a synchronization too.
 pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether a kill simulates the failure of a process or of its host.
@@ -278,11 +279,12 @@ pub(crate) async fn terminate_all(
         }
     }
 
-    let timeout = match how.signal {
-        Signal::SIGKILL => KILL_TIMEOUT,
-        _ => STOP_TIMEOUT,
-    };
     for &target in targets {
+        let timeout = match how.signal {
+            Signal::SIGKILL => KILL_TIMEOUT,
+            _ if target.node().is_some() => STOP_TIMEOUT + lab.synchronization_time(),
+            _ => STOP_TIMEOUT,
+        };
         if let Err(failure) = lab.wait_for_target_exit(target, timeout).await {
             outage.first_error.get_or_insert(failure);
         }

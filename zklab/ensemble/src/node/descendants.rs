@@ -90,9 +90,16 @@ pub(crate) fn is_group_alive(group: Pid) -> bool {
     if nix::sys::signal::killpg(group, None).is_err() {
         return false;
     }
-    processes()
-        .filter_map(|(pid, _)| stat_of(pid))
-        .any(|stat| stat.pgrp == group.as_raw() && !has_exited(&stat))
+    group_members(group.as_raw().unsigned_abs())
+        .next()
+        .is_some()
+}
+
+/// Returns the members of a process group that have a thread that has not exited.
+pub(crate) fn group_members(group: u32) -> impl Iterator<Item = u32> {
+    processes().map(|(pid, _)| pid).filter(move |pid| {
+        stat_of(*pid).is_some_and(|stat| stat.pgrp == group.cast_signed() && !has_exited(&stat))
+    })
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
-use zklab_base::error::LabError;
+use zklab_base::error::{Exit, LabError};
 use zklab_base::event::FaultKind;
 use zklab_net::relay::TRACE_FILE;
 
@@ -21,7 +21,6 @@ use crate::disk::{InterceptMode, check_host_support};
 use crate::fault::action::{ActionReport, select_nodes};
 use crate::fault::client::{self, ClientRequest};
 use crate::fault::disk::{self, DiskRequest};
-use crate::fault::process::SERVE_TIMEOUT;
 
 /// Longest time to wait for the clients to reconnect through the new relay.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -134,12 +133,16 @@ pub(super) async fn start_interception(lab: &Lab) -> Result<bool, LabError> {
     let restart = restart_targets(&lab.faults, target::from_nodes(&running), false);
     ActionScope::enter(None, restart).await?;
 
-    let startup = await_startup(ensemble, &running, SERVE_TIMEOUT);
+    let startup = await_startup(ensemble, &running);
     if faults.iter().any(|fault| fault.what.is_of_network()) {
         // A node that is cut off never serves.
         let _ = timeout(PARTITIONED_STARTUP_TIMEOUT, startup).await;
-    } else {
-        startup.await;
+    } else if !startup.await {
+        let timeout = ensemble.describe_rejoin_timeout();
+        let cause = format!(
+            "the servers were restarted for disk faults, and did not serve after {timeout}"
+        );
+        return Err(LabError::new(Exit::Missed, cause).hint("see `zklab logs`"));
     }
     Ok(true)
 }

@@ -31,14 +31,10 @@ use crate::fault::timer::HealTimer;
 use crate::load::writers::{ContinuousWriters, ReadBack};
 use crate::observe::waterfall::{self, LeaderKill, PhaseAnalysis, Phases, Reelection};
 
-/// Maximum time to wait for the clients' first acknowledged write, before any kill.
-const FIRST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for all clients and servers to recover after the first client has.
 const ALL_CLIENTS_RECOVER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for the servers to reach the same zxid after the last write.
 const DIGEST_TIMEOUT: Duration = Duration::from_millis(250);
-/// Maximum time for a restarted server to serve.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Kills the leader the requested number of times.
 ///
@@ -55,7 +51,7 @@ pub async fn run(
 
     let seq = ensemble.event_log.last_seq();
     let clients = ContinuousWriters::start(ensemble);
-    let deadline = Instant::now() + FIRST_WRITE_TIMEOUT;
+    let deadline = Instant::now() + ensemble.response_timeout();
     if !clients.wait_for_first_acks(deadline).await {
         if let Some(lockout) = clients.lockout() {
             return Err(lockout);
@@ -498,9 +494,8 @@ async fn heal_kill_and_await_serving(
     );
     logged.await?;
 
-    let deadline = Instant::now() + RESTART_TIMEOUT;
     let settled = ensemble
-        .wait_until(deadline, |lab| {
+        .wait_for_rejoin(|lab| {
             let view = lab.reported_state(node);
             view.serving || view.process.is_none()
         })

@@ -15,17 +15,17 @@ use zklab_net::links::programs::ProgramTable;
 use super::members::stop_writers_get_pause_ms;
 use super::protocol::{EndpointAccess, ProgressMessage};
 use super::{Lab, ProgressSink};
+use crate::cluster::Ensemble;
 use crate::cluster::action_scope::ActionScope;
 use crate::cluster::status::Status;
 use crate::cluster::target::{self, Target};
-use crate::cluster::{Ensemble, ServerStart};
 use crate::fault::action::{
     ActionReport, NodeAction, build_action_report, node_action, running_voters, select_nodes,
     was_leader,
 };
 use crate::fault::context::FaultContext;
 use crate::fault::links::selector::SelectorResolver;
-use crate::fault::process::{RestartRequest, SERVE_TIMEOUT};
+use crate::fault::process::RestartRequest;
 use crate::fault::signal::{self, Termination};
 use crate::load::writers::ContinuousWriters;
 use crate::node::{NamedServer, ServerKind, Settings, descendants};
@@ -180,7 +180,7 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
         .copied()
         .filter(|id| !already_running.contains(id))
         .collect();
-    await_startup(lab, &fresh, SERVE_TIMEOUT).await;
+    let has_settled = await_startup(lab, &fresh).await;
 
     let actions = nodes
         .iter()
@@ -196,6 +196,9 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
     let mut report = build_action_report(lab, "start", actions);
     report.unaffected = already_running.iter().map(NodeId::to_string).collect();
     report.exit = startup_status(lab, &fresh);
+    if !has_settled {
+        report.record_timeout(lab, &fresh);
+    }
     Ok(report)
 }
 
@@ -211,20 +214,22 @@ fn startup_status(lab: &Ensemble, nodes: &[NodeId]) -> Exit {
     }
 }
 
-/// Waits for up to `limit` until each of these nodes serves or has exited. Without a running quorum,
-/// waits only briefly.
-pub(super) async fn await_startup(lab: &Ensemble, nodes: &[NodeId], limit: Duration) {
+/// Waits until each of these nodes serves or has exited. Without a running quorum, waits only
+/// briefly. Returns false if the wait has timed out.
+pub(super) async fn await_startup(lab: &Ensemble, nodes: &[NodeId]) -> bool {
     let have_settled = |lab: &Ensemble| {
         let mut views = nodes.iter().map(|id| lab.reported_state(*id));
         views.all(|view| view.serving || view.process.is_none())
     };
-    lab.wait_until(Instant::now() + limit, |lab| {
-        have_settled(lab) || running_voters(lab) < lab.quorum_size()
-    })
-    .await;
+    let is_decided = |lab: &Ensemble| have_settled(lab) || running_voters(lab) < lab.quorum_size();
+    if !lab.wait_for_rejoin(is_decided).await {
+        return false;
+    }
+
     // No node can serve without a quorum, so only wait for immediate failures.
     lab.wait_until(Instant::now() + Duration::from_millis(200), have_settled)
         .await;
+    true
 }
 
 /// Returns the result for a node that was started at `begin`, and whether it is serving.
@@ -270,12 +275,15 @@ pub async fn restart(
 
         let begin = now_us();
         restart_targets(&owner.faults, target::from_nodes(&nodes), options.hard).await?;
-        await_startup(lab, &nodes, SERVE_TIMEOUT).await;
+        let has_settled = await_startup(lab, &nodes).await;
 
         let result = |id: &NodeId| start_result_and_is_serving(lab, *id, begin).0;
         let mut report = build_action_report(lab, "restart", nodes.iter().map(result).collect());
         report.exit = startup_status(lab, &nodes);
         report.warnings = warnings;
+        if !has_settled {
+            report.record_timeout(lab, &nodes);
+        }
         return Ok(report);
     }
 
@@ -304,7 +312,7 @@ async fn rolling_restart(
 
     let clients = ContinuousWriters::start(lab);
     clients
-        .wait_for_first_acks(Instant::now() + Duration::from_secs(5))
+        .wait_for_first_acks(Instant::now() + lab.response_timeout())
         .await;
 
     let mut actions = Vec::new();
@@ -339,45 +347,35 @@ pub(super) async fn restart_each(
     let mut actions = Vec::new();
     for id in nodes {
         let begin = now_us();
+        progress.send(ProgressMessage::Doing(format!("restarting {id}")));
         restart_targets(&owner.faults, vec![Target::Node(*id)], hard).await?;
 
-        let limit = rejoin_limit(lab.server_starts());
-        let deadline = Instant::now() + limit;
-        await_startup(lab, &[*id], limit).await;
+        let has_settled = await_startup(lab, &[*id]).await;
         let (mut action, is_serving) = start_result_and_is_serving(lab, *id, begin);
         if !is_serving {
-            let exceeded = (Instant::now() >= deadline).then_some(limit);
-            return Err(not_serving_error(*id, exceeded));
+            return Err(not_serving_error(lab, *id, has_settled));
         }
         action.leader = leader == Some(*id);
 
         // Stop the next node only when there is a leader again and this node is serving.
-        lab.wait_until(Instant::now() + limit, |lab| {
-            lab.serving_leader().is_some() && lab.reported_state(*id).serving
-        })
-        .await;
+        let is_stable =
+            |lab: &Ensemble| lab.serving_leader().is_some() && lab.reported_state(*id).serving;
+        if !lab.wait_for_rejoin(is_stable).await {
+            return Err(not_serving_error(lab, *id, false));
+        }
         progress.send(ProgressMessage::Act(action.clone()));
         actions.push(action);
     }
     Ok(actions)
 }
 
-/// Returns the time that a restarted server may take to serve. It must start, the others must notice
-/// its absence, and the new epoch and the synchronization may each take `initLimit`.
-fn rejoin_limit(starts: Vec<ServerStart>) -> Duration {
-    let configs = starts.into_iter().filter_map(|start| start.config);
-    let timeouts_us = configs.map(|config| config.sync_limit_us + 2 * config.init_limit_us);
-    SERVE_TIMEOUT + Duration::from_micros(timeouts_us.max().unwrap_or(0))
-}
-
-/// Returns the error of a rolling restart whose node does not serve, with the limit that it has
-/// exceeded, if any.
-fn not_serving_error(id: NodeId, exceeded: Option<Duration>) -> LabError {
-    let within = exceeded.map_or(String::new(), |limit| {
-        let start_s = SERVE_TIMEOUT.as_secs();
-        let limit_s = limit.as_secs_f64();
-        format!(" within {limit_s} s ({start_s} s to start, syncLimit, and twice initLimit)")
-    });
+/// Returns the error of a rolling restart whose node does not serve.
+fn not_serving_error(lab: &Ensemble, id: NodeId, has_settled: bool) -> LabError {
+    let within = if has_settled {
+        String::new()
+    } else {
+        format!(" after {}", lab.describe_rejoin_timeout())
+    };
     let cause =
         format!("{id} did not resume serving{within}, so the remaining nodes were not restarted");
     LabError::new(Exit::Missed, cause).hint(format!("see `zklab logs {id}`"))
@@ -406,38 +404,21 @@ pub(super) async fn restart_targets(
     let task = tokio::spawn(ActionScope::enter(ActionScope::current(), async move {
         let busy = faults.ensemble.mark_terminating(&targets);
         let outage = signal::terminate_all(&faults, &targets, how).await;
+        if outage.first_error.is_some() && !hard {
+            // A process that exited later would stay down, during whatever follows the restart.
+            signal::terminate_all(
+                &faults,
+                &targets,
+                Termination {
+                    signal: Signal::SIGKILL,
+                    ..how
+                },
+            )
+            .await;
+        }
         drop(busy);
         let started = signal::start_down_targets(&faults, &targets).await;
         outage.first_error.map_or(started, Err)
     }));
     task.await.doing(|| "the restart was aborted".to_owned())?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::node::{EffectiveConfig, VotingRole};
-
-    #[test]
-    fn the_limit_of_a_rolling_restart_follows_the_slowest_settings_and_is_named() {
-        let start = |tick_ms: Option<u64>| ServerStart {
-            t_us: 0,
-            node: NodeId(1),
-            membership: VotingRole::Voter,
-            is_apache: false,
-            config: tick_ms.map(EffectiveConfig::of_default_lab),
-        };
-        for (ticks_ms, limit_s) in [
-            ([None, None], 30),
-            ([Some(200), None], 35),
-            ([Some(2_000), Some(200)], 80),
-        ] {
-            let limit = rejoin_limit(ticks_ms.map(start).into());
-            let error = not_serving_error(NodeId(1), Some(limit)).to_string();
-            assert!(error.contains(&format!("within {limit_s} s (")), "{error}");
-        }
-
-        let exited = not_serving_error(NodeId(1), None).to_string();
-        assert!(!exited.contains("within"), "{exited}");
-    }
 }

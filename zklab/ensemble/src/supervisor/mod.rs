@@ -281,9 +281,8 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
     let ensemble = &lab.ensemble;
     match request {
         Request::Up(_) => {
-            connection
-                .send_final_response(Err::<(), _>(LabError::usage("the lab is already running")))
-                .await;
+            let refusal = Err::<(), _>(LabError::usage("the lab is already running"));
+            connection.send_final_response(refusal).await;
         }
         Request::Status => {
             connection
@@ -291,6 +290,10 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
                 .await
         }
         Request::Info => connection.send_final_response(Ok(lab.info())).await,
+        Request::LastLoading => {
+            let loading_us = ensemble.last_loading_us();
+            connection.send_final_response(Ok(loading_us)).await;
+        }
         Request::Commands => {
             let report = lab.commands.report(ensemble);
             connection.send_final_response(Ok(report)).await;

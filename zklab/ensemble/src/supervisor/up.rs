@@ -38,13 +38,20 @@ use crate::syscall::seccomp;
 
 /// Path of the znode that the first write creates.
 const FIRST_WRITE_ZNODE: &str = "/zklab-ready";
-/// Timeout of the first write, once a leader is serving.
-const FIRST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for asking a server for its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Time to wait for an application to exit at once, as a shell does for an unknown command.
 const APP_EARLY_EXIT_WAIT: Duration = Duration::from_millis(50);
+
+/// What ends the wait for the servers of a new lab.
+#[derive(Clone, Copy)]
+struct StartLimit {
+    /// The user's own limit.
+    deadline: Option<Instant>,
+    /// Otherwise, the time for which no server may make progress.
+    idle: Duration,
+}
 
 /// The parts of a new lab: its spec, its nodes and its network.
 pub type LabParts = (LabSpec, Vec<NodeSpec>, Box<dyn Network>);
@@ -172,7 +179,10 @@ async fn start_servers(
     progress: ProgressSink,
 ) -> Result<UpReport, LabError> {
     let ensemble = &lab.ensemble;
-    let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
+    let limit = StartLimit {
+        deadline: (request.limit_ms).map(|ms| Instant::now() + Duration::from_millis(ms)),
+        idle: Duration::from_millis(request.timeout_ms),
+    };
     let nodes = ensemble.nodes();
     let is_new = (nodes.iter()).all(|node| !node.data_dir().exists());
     ensemble.write_configuration()?;
@@ -183,7 +193,7 @@ async fn start_servers(
     let mut steps = Vec::new();
     if request.one_by_one {
         for id in ensemble.ids() {
-            let step = start_node_and_await_stable(ensemble, id, deadline).await?;
+            let step = start_node_and_await_stable(ensemble, id, limit).await?;
             progress.send(ProgressMessage::Step(step.clone()));
             steps.push(step);
         }
@@ -194,7 +204,7 @@ async fn start_servers(
     }
 
     progress.send(ProgressMessage::Doing("electing a leader".to_owned()));
-    wait_unless_server_exits(ensemble, deadline, "no server was seen to lead", |lab| {
+    wait_unless_server_exits(ensemble, limit, "no server was seen to lead", |lab| {
         lab.serving_leader().is_some()
     })
     .await?;
@@ -202,7 +212,7 @@ async fn start_servers(
     progress.send(ProgressMessage::Doing("first write".to_owned()));
     let first_write: JoinHandle<Result<_, SessionError>> =
         tokio::spawn(first_write(Arc::clone(ensemble)));
-    wait_unless_server_exits(ensemble, deadline, "not every node is serving", |lab| {
+    wait_unless_server_exits(ensemble, limit, "not every node is serving", |lab| {
         lab.reported_states().iter().all(|(_, view)| view.serving)
     })
     .await?;
@@ -290,7 +300,7 @@ async fn import_data(
 /// Waits for `condition`. Fails on timeout, or as soon as a server exits.
 async fn wait_unless_server_exits(
     ensemble: &Ensemble,
-    deadline: Instant,
+    limit: StartLimit,
     missing: &str,
     condition: impl Fn(&Ensemble) -> bool,
 ) -> Result<(), LabError> {
@@ -299,9 +309,17 @@ async fn wait_unless_server_exits(
             .into_iter()
             .find(|(_, view)| view.end.is_some())
     };
-    let settled = ensemble
-        .wait_until(deadline, |lab| condition(lab) || died(lab).is_some())
-        .await;
+    let is_decided = |lab: &Ensemble| condition(lab) || died(lab).is_some();
+
+    // Without data, a synchronization takes no time, and a wrong setting must be reported soon.
+    let mut idle = limit.idle;
+    if ensemble.spec.has_imported_data {
+        idle += ensemble.synchronization_time();
+    }
+    let settled = match limit.deadline {
+        Some(deadline) => ensemble.wait_until(deadline, is_decided).await,
+        None => ensemble.wait_while_loading(idle, is_decided).await,
+    };
 
     if let Some((id, view)) = died(ensemble) {
         let how = view.end.map(|end| end.how.to_string()).unwrap_or_default();
@@ -337,14 +355,8 @@ async fn first_session(ensemble: &Ensemble) -> Result<(NodeId, Session), Session
     let leader = ensemble
         .serving_leader()
         .map_or(NodeId(1), |(leader, _)| leader);
-    let open = |node| {
-        Session::open(
-            ensemble.net.client(node),
-            FIRST_WRITE_TIMEOUT,
-            None,
-            FIRST_WRITE_TIMEOUT,
-        )
-    };
+    let timeout = ensemble.response_timeout();
+    let open = |node| Session::open(ensemble.net.client(node), timeout, None, timeout);
 
     let error = match open(leader).await {
         Ok(session) => return Ok((leader, session)),
@@ -357,7 +369,7 @@ async fn first_session(ensemble: &Ensemble) -> Result<(NodeId, Session), Session
             .find(|(id, view)| *id != leader && view.serving)
             .map(|(id, _)| id)
     };
-    let deadline = Instant::now() + FIRST_WRITE_TIMEOUT;
+    let deadline = Instant::now() + timeout;
     ensemble
         .wait_until(deadline, |lab| other(lab).is_some())
         .await;
@@ -417,13 +429,13 @@ async fn first_write(ensemble: Arc<Ensemble>) -> Result<FirstWrite, SessionError
 async fn start_node_and_await_stable(
     ensemble: &Arc<Ensemble>,
     node: NodeId,
-    deadline: Instant,
+    limit: StartLimit,
 ) -> Result<StateAfterNodeStart, LabError> {
     let begin = now_us();
     ensemble.start(node)?;
     wait_unless_server_exits(
         ensemble,
-        deadline,
+        limit,
         &format!("{node} did not reach a stable state"),
         is_serving_or_vote_settled,
     )

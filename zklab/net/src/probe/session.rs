@@ -25,7 +25,7 @@ use zkd_proto::record::proto::{
 use super::login::RequestChannel;
 
 /// Maximum size of a response frame, in bytes. Larger frames are rejected as invalid.
-const FRAME_MAX: usize = 4 << 20;
+const FRAME_MAX: usize = 64 << 20;
 
 /// Reason why a request failed.
 #[derive(Debug)]

@@ -156,6 +156,9 @@ pub(crate) enum EarlyEnd {
 pub(crate) struct StepFacts {
     /// Id and reason of each required step that failed.
     pub(crate) failed: Vec<(String, String)>,
+    /// Ids of the steps that failed for a reason that has nothing to do with timing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) rejected: Vec<String>,
     /// Descriptions of the required faults that had no effect.
     pub(crate) without_effect: Vec<String>,
     /// Number of attempts of optional steps that had no effect.

@@ -79,7 +79,7 @@ impl Executor {
     pub(crate) async fn recover_between_rounds(&self) {
         self.heal_and_revive().await;
         tokio::select! {
-            _ = self.wait_converged(None, self.converge_timeout()) => {}
+            _ = self.wait_converged(None, None) => {}
             () = self.stopped() => {}
         }
     }
@@ -93,10 +93,10 @@ impl Executor {
         let end = match step {
             FinalCondition::HealAll => return self.recover(result).await,
             FinalCondition::Reload => return self.reload(result).await,
-            FinalCondition::AllServe(_) => end_of(self.wait_converged(None, limit).await),
+            FinalCondition::AllServe(_) => end_of(self.wait_converged(None, Some(limit)).await),
             FinalCondition::CoreServes(_) => {
                 let core = result.nodes_healed_first.as_deref();
-                end_of(self.wait_converged(core, limit).await)
+                end_of(self.wait_converged(core, Some(limit)).await)
             }
             FinalCondition::DigestEqual(_) => {
                 let healed = result.healed_nodes();
@@ -153,7 +153,7 @@ impl Executor {
         self.run_final_action(RELOAD_ACTION, Request::Fault(restart))
             .await;
 
-        let took = self.wait_converged(None, self.converge_timeout()).await;
+        let took = self.wait_converged(None, None).await;
         result.time_to_converge_us = took.and(result.time_to_converge_us);
         self.probe_converged_servers(result).await;
         result.trees = self.compare_trees(None).await;
@@ -172,7 +172,7 @@ impl Executor {
     async fn recover(self: &Arc<Self>, result: &mut Convergence) {
         self.heal_all(result).await;
         let mut unready_us = 0;
-        let converged = self.poll_until_converged(None, self.converge_timeout(), &mut unready_us);
+        let converged = self.poll_until_converged(None, None, &mut unready_us);
         result.time_to_converge_us = converged.await;
 
         let waited_us = self.probe_converged_servers(result).await;
@@ -316,13 +316,14 @@ impl Executor {
     /// Waits until these nodes (or all) serve under one leader and have reached the zxid at which
     /// that leader was first observed. Returns the elapsed microseconds, or `None` on timeout.
     ///
-    /// The leader may be outside the core, as long as the core nodes can follow it.
+    /// The leader may be outside the core, as long as the core nodes can follow it. Without the
+    /// user's `limit`, the wait lasts as long as the settings allow, or a server loads its data.
     pub(super) async fn wait_converged(
         &self,
         only: Option<&[NodeId]>,
-        timeout: Duration,
+        limit: Option<Duration>,
     ) -> Option<u64> {
-        self.poll_until_converged(only, timeout, &mut 0).await
+        self.poll_until_converged(only, limit, &mut 0).await
     }
 
     /// Like [`Self::wait_converged`], but also sets `unready_us` to the elapsed time at the last
@@ -330,7 +331,7 @@ impl Executor {
     async fn poll_until_converged(
         &self,
         only: Option<&[NodeId]>,
-        timeout: Duration,
+        limit: Option<Duration>,
         unready_us: &mut u64,
     ) -> Option<u64> {
         let begin = self.lab.timeline_now_us();
@@ -360,7 +361,11 @@ impl Executor {
             }
 
             *unready_us = asked_after_us;
-            if self.has_timed_out(begin, timeout) {
+            let is_over = match limit {
+                Some(limit) => self.has_timed_out(begin, limit),
+                None => self.has_stalled(begin, self.converge_timeout()).await,
+            };
+            if is_over {
                 return None;
             }
             // Servers that are slow to respond need the CPU for their recovery.
@@ -408,7 +413,8 @@ impl Executor {
     /// Stops the workload and compares the data trees once the `healed` nodes (or all) serve at the
     /// same zxid. A difference counts even if a node is missing, but equality does not.
     pub(crate) async fn compare_trees(&self, healed: Option<&[NodeId]>) -> TreeComparison {
-        let compared = self.compare_trees_within(healed, TREE_COMPARE_TIMEOUT);
+        let failover = Duration::from_micros(self.allowed().failover_us);
+        let compared = self.compare_trees_within(healed, TREE_COMPARE_TIMEOUT.max(failover));
         compared.await.0
     }
 

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
-use zklab_ensemble::fault::action::ActionReport;
+use zklab_ensemble::fault::action::{ActionReport, GAVE_UP};
 use zklab_ensemble::fault::client::ClientRequest;
 use zklab_ensemble::fault::definition::EffectCondition;
 use zklab_ensemble::fault::heal::HealReport;
@@ -70,6 +70,8 @@ pub(crate) struct StepSummary {
     pub(crate) effect: ObservedEffect,
     /// Id of the network fault that the step has injected.
     pub(crate) fault_id: Option<String>,
+    /// The supervisor's warning, if it has given up waiting for a server.
+    pub(super) timeout: Option<String>,
 }
 
 impl StepSummary {
@@ -80,6 +82,7 @@ impl StepSummary {
             text,
             effect,
             fault_id: None,
+            timeout: None,
         }
     }
 
@@ -229,8 +232,10 @@ impl StepSummary {
             | EffectCondition::ServerRuns => ObservedEffect::Certain,
         };
 
+        let mut warnings = report.warnings.iter();
         Self {
             nodes: names,
+            timeout: warnings.find(|text| text.starts_with(GAVE_UP)).cloned(),
             ..Self::new(texts.join(", "), effect)
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
 use zklab_base::time_text::format_ms;
@@ -27,7 +27,7 @@ use super::existing_lab::{ScopedRequest, heal_request};
 use super::host_monitor::{CpuWaitMeter, HostMonitor};
 use super::lab::Lab;
 use super::message;
-use super::program::{self, ProgramRunner};
+use super::program::ProgramRunner;
 use crate::artifacts::facts::RunFacts;
 use crate::artifacts::record::{Sample, ScheduleLine};
 use crate::plan::to_toml::render_condition;
@@ -90,6 +90,24 @@ struct Round {
     step_completion_times: HashMap<String, watch::Sender<Option<u64>>>,
 }
 
+/// Counts a step as running until it is dropped.
+struct RunningStep<'a>(&'a Executor);
+
+impl<'a> RunningStep<'a> {
+    fn start(executor: &'a Executor) -> Self {
+        executor.records().running_step_count += 1;
+        Self(executor)
+    }
+}
+
+impl Drop for RunningStep<'_> {
+    fn drop(&mut self) {
+        let mut records = self.0.records();
+        records.running_step_count -= 1;
+        records.last_step_end_us = self.0.lab.timeline_now_us();
+    }
+}
+
 /// Results collected while a plan is executed.
 #[derive(Debug, Default)]
 pub(crate) struct ExecutionRecords {
@@ -111,6 +129,10 @@ pub(crate) struct ExecutionRecords {
     pub(super) have_writes_failed: bool,
     /// Whether a probe has already failed the case.
     pub(super) has_failed_probe: bool,
+    /// Number of steps that are running their action or their program.
+    running_step_count: usize,
+    /// When a step last ended its action or its program, on the event timeline.
+    last_step_end_us: u64,
     /// When the last timed fault heals, in microseconds on the event timeline.
     last_heal_us: u64,
 }
@@ -259,6 +281,19 @@ impl Executor {
                     .all(|lost| is_over(lost.total_us(&period)))
     }
 
+    /// Like [`Self::has_timed_out`], but the time starts again whenever a server has loaded more of
+    /// its data.
+    pub(super) async fn has_stalled(&self, begin_us: u64, timeout: Duration) -> bool {
+        self.has_timed_out(begin_us, timeout)
+            && self.has_timed_out(begin_us.max(self.lab.last_loading_us().await), timeout)
+    }
+
+    /// Returns `timeout` as it suits the lab, or the time of a failover if that is longer.
+    pub(super) fn at_least_failover(&self, timeout: Duration) -> Duration {
+        let failover = Duration::from_micros(self.allowed().failover_us);
+        self.lab.scale_timeout(timeout).max(failover)
+    }
+
     /// Records one sample for each node in `status`.
     pub(crate) fn sample(&self, status: &Status) {
         let t_us = self.lab.timeline_now_us();
@@ -292,6 +327,7 @@ impl Executor {
             waited = due => waited,
         };
 
+        let _running = waited.is_ok().then(|| RunningStep::start(self));
         let (mut line, effect) = match waited {
             Ok(resolved) => match step.exec_command() {
                 Some(command) => tokio::select! {
@@ -332,7 +368,7 @@ impl Executor {
             Some(StepTrigger::Event(kind, later)) => {
                 let what = format!("the event {kind}");
                 let first = self.first_event(round, kind);
-                let at = self.limit_wait(round, &what, first).await?;
+                let at = self.limit_wait(round, &what, false, first).await?;
                 self.sleep_until(at + later).await;
             }
             None => {}
@@ -348,13 +384,17 @@ impl Executor {
                     .lab
                     .call::<Value>(message::await_message_request(trigger));
                 let what = format!("a {} message", trigger.message);
-                let seen = self.limit_wait(round, &what, seen).await?;
+                let seen = self.limit_wait(round, &what, false, seen).await?;
                 seen.map(drop).map_err(|failure| failure.cause)
             }
             Some(condition) => {
                 let holds = self.await_condition(condition);
                 let what = format!("the \"when\" condition {}", render_condition(condition));
-                self.limit_wait(round, &what, holds).await
+                let counts_writes = matches!(
+                    condition,
+                    WhenCondition::Writes(_) | WhenCondition::NewWrites(_)
+                );
+                self.limit_wait(round, &what, counts_writes, holds).await
             }
             None => Ok(()),
         }
@@ -411,32 +451,46 @@ impl Executor {
         }
     }
 
-    /// Waits for a trigger. Fails after a timeout, or as soon as an exit or an outage has decided
-    /// the verdict.
+    /// Waits for a trigger. Fails if nothing that could fire it happens for some time, or as soon as
+    /// an exit or an outage has decided the verdict.
     async fn limit_wait<T>(
         &self,
         round: &Round,
         what: &str,
+        counts_writes: bool,
         trigger: impl Future<Output = T>,
     ) -> Result<T, String> {
-        let begin_us = self.lab.timeline_now_us();
-        let left_us = (round.begin_us + round.length_us).saturating_sub(begin_us);
         let failover = Duration::from_micros(self.allowed().failover_us);
-        let timeout = Duration::from_micros(left_us)
-            + self
-                .lab
-                .scale_timeout(TRIGGER_TIMEOUT)
-                .max(failover * 4 / 3);
+        let timeout = (self.lab.scale_timeout(TRIGGER_TIMEOUT)).max(failover * 4 / 3);
+        let begin_us = self.lab.timeline_now_us();
+        let mut idle_since_us = begin_us.max(round.begin_us + round.length_us);
+        let mut writes = self.load.writes();
 
         let mut trigger = std::pin::pin!(trigger);
         loop {
             if let Ok(result) = tokio::time::timeout(SAMPLE_INTERVAL, &mut trigger).await {
                 return Ok(result);
-            } else if self.records().have_writes_failed {
+            }
+
+            let now_us = self.lab.timeline_now_us();
+            let earlier_writes = std::mem::replace(&mut writes, self.load.writes());
+            let is_advancing =
+                counts_writes && writes > earlier_writes || self.records().running_step_count > 0;
+            let active_us = if is_advancing {
+                now_us
+            } else {
+                self.records().last_step_end_us
+            };
+            idle_since_us = idle_since_us.max(active_us);
+
+            if self.records().have_writes_failed {
                 return Err(format!(
                     "stopped waiting for {what}, because the writes have failed"
                 ));
-            } else if self.has_timed_out(begin_us, timeout) && !self.is_outage_undecided().await {
+            } else if idle_since_us < now_us
+                && self.has_stalled(idle_since_us, timeout).await
+                && !self.is_outage_undecided().await
+            {
                 return Err(format!("timed out waiting for {what}"));
             } else if let Some(node) = self.crashed_nodes().first() {
                 return Err(format!(
@@ -482,7 +536,6 @@ impl Executor {
     async fn run_program(&self, step: &PlannedStep, command: &str) -> ScheduleLine {
         let t_us = self.lab.timeline_now_us();
         let within = step.options.within_us.map(Duration::from_micros);
-        let within = within.unwrap_or(program::DEFAULT_TIMEOUT);
         let result = self.programs.run_step(&step.id, command, within).await;
         let line = ScheduleLine {
             t_us,
@@ -534,7 +587,7 @@ impl Executor {
             cluster.await_returning_nodes().await;
         }
 
-        let deadline = Instant::now() + self.lab.scale_timeout(RETRY_TIMEOUT);
+        let first_us = self.lab.timeline_now_us();
         loop {
             let t_us = self.lab.timeline_now_us();
             match self.send(&parsed).await {
@@ -542,6 +595,12 @@ impl Executor {
                     let heal_us = self.lab.timeline_now_us() + parsed.lasts_us;
                     let mut records = self.records();
                     records.last_heal_us = records.last_heal_us.max(heal_us);
+                    if let Some(warning) = &summary.timeout {
+                        records
+                            .facts
+                            .notes
+                            .push(format!("step {} {warning}", step.id));
+                    }
                     if let Some(id) = &summary.fault_id {
                         records.fault_ids.insert(step.id.clone(), id.clone());
                     }
@@ -563,12 +622,35 @@ impl Executor {
                     };
                     return (line, effect);
                 }
-                Err(failure) if is_transient(&failure) && Instant::now() < deadline => {
-                    sleep(RETRY_INTERVAL).await;
+                Err(failure) if !is_transient(&failure) => {
+                    self.records().facts.steps.rejected.push(step.id.clone());
+                    return self.record_failure(step, failure.cause);
                 }
+                Err(_) if self.may_retry(step, first_us).await => sleep(RETRY_INTERVAL).await,
                 Err(failure) => return self.record_failure(step, failure.cause),
             }
         }
+    }
+
+    /// Returns true if a step that has failed since `first_us` gets another attempt. A required step
+    /// also waits for the end of an election.
+    async fn may_retry(&self, step: &PlannedStep, first_us: u64) -> bool {
+        let elapsed = Duration::from_micros(self.lab.timeline_now_us() - first_us);
+        if elapsed < self.lab.scale_timeout(RETRY_TIMEOUT) {
+            return true;
+        }
+
+        let is_electing = async {
+            self.lab
+                .status()
+                .await
+                .is_ok_and(|status| status.leader.is_none())
+        };
+        !step.optional
+            && is_electing.await
+            && !self
+                .has_stalled(first_us, self.at_least_failover(RETRY_TIMEOUT))
+                .await
     }
 
     /// Sends a step's request once. On an existing lab, the request leaves earlier faults alone.

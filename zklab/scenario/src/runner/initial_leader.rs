@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::status::{NodeState, Status};
@@ -52,13 +52,14 @@ async fn wait_for_leader(
     lab: &Lab,
     is_ready: impl Fn(&Status) -> bool,
 ) -> Result<NodeId, LabError> {
-    let deadline = Instant::now() + SERVE_TIMEOUT;
-    while Instant::now() < deadline {
+    let mut idle_since_us = lab.timeline_now_us();
+    while Duration::from_micros(lab.timeline_now_us() - idle_since_us) < SERVE_TIMEOUT {
         let status = lab.status().await?;
         if let Some(leader) = status.leader.filter(|_| is_ready(&status)) {
             return Ok(leader);
         }
         sleep(POLL_INTERVAL).await;
+        idle_since_us = idle_since_us.max(lab.last_loading_us().await);
     }
     Err(LabError::new(
         Exit::Missed,

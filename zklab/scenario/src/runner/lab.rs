@@ -23,8 +23,10 @@ use zklab_net::probe::login::Login;
 use super::existing_lab::{ExistingLab, current_state_events};
 use super::kubernetes::ClusterLab;
 
-/// Time after which a supervisor that has not responded is considered hung.
+/// Time for which the supervisor may leave a trivial request unanswered before it counts as hung.
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(90);
+/// Interval between such requests, while the supervisor works on another one.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The events received from a lab, in order of arrival.
 #[derive(Debug, Default)]
@@ -100,7 +102,7 @@ impl Lab {
         let (name, net, start_us) = (request.name.clone(), request.net, request.asked_us);
         let mut lease = Connection::launch(net)?;
         let report: UpReport = lease
-            .call(&Request::Up(request), |_| true)?
+            .call(&Request::Up(Box::new(request)), |_| true)?
             .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;
         if let Some(lockout) = report.lockout {
             return Err(lockout);
@@ -192,10 +194,11 @@ impl Lab {
         cluster.map_or(timeout, |cluster| cluster.scale_timeout(timeout))
     }
 
-    /// Sends one request to the supervisor and returns its response.
+    /// Sends one request to the supervisor and returns its response. The supervisor limits its own
+    /// waits, so this one has no deadline.
     ///
     /// # Errors
-    /// Fails with the supervisor's error, or if it does not respond in time.
+    /// Fails with the supervisor's error, or if it hangs.
     pub(crate) async fn call<T>(&self, request: Request) -> Result<T, LabError>
     where
         T: DeserializeOwned + Send + 'static,
@@ -210,10 +213,19 @@ impl Lab {
                 .call(&request, |_| true)?
                 .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))
         });
-        match tokio::time::timeout(SUPERVISOR_TIMEOUT, task).await {
-            Ok(done) => done.doing(|| "failed to send a request to the supervisor".to_owned())?,
-            Err(_) => Err(LabError::environment("the supervisor is not responding")),
+        tokio::select! {
+        done = task => done.doing(|| "failed to send a request to the supervisor".to_owned())?,
+        error = await_hang(self.root.clone(), self.name.clone()) => Err(error),
         }
+    }
+
+    /// Returns when a server last made progress in loading its data, on the event timeline.
+    pub(super) async fn last_loading_us(&self) -> u64 {
+        if self.cluster.is_some() {
+            return 0;
+        }
+        let at_us = self.call(Request::LastLoading).await;
+        self.to_timeline_us(at_us.unwrap_or(0))
     }
 
     /// Returns the current status of all nodes.
@@ -261,6 +273,7 @@ impl Lab {
         if self.existing.is_some() {
             return Ok(());
         }
+        let hang = await_hang(self.root.clone(), self.name.clone());
         let task = tokio::task::spawn_blocking(move || {
             let mut connection = Connection::open(&self.root, &self.name)?;
             let request = Request::Down { keep_data: false };
@@ -269,9 +282,32 @@ impl Lab {
             drop(self.keepalive_connection);
             ended.map(drop)
         });
-        match tokio::time::timeout(SUPERVISOR_TIMEOUT, task).await {
-            Ok(done) => done.doing(|| "failed to stop the lab".to_owned())?,
-            Err(_) => Err(LabError::environment("the supervisor is not responding")),
+        tokio::select! {
+        done = task => done.doing(|| "failed to stop the lab".to_owned())?,
+        error = hang => Err(error),
+        }
+    }
+}
+
+/// Completes if a supervisor stops responding to any request.
+async fn await_hang(root: RuntimeDir, lab: String) -> LabError {
+    loop {
+        tokio::time::sleep(PING_INTERVAL).await;
+
+        // An error ends the other request too, which then reports it.
+        let root = root.clone();
+        let lab = lab.clone();
+        let ping = tokio::task::spawn_blocking(move || {
+            Connection::open(&root, &lab)?.call::<u64>(&Request::LastLoading, |_| true)
+        });
+        if tokio::time::timeout(SUPERVISOR_TIMEOUT, ping)
+            .await
+            .is_err()
+        {
+            let seconds = SUPERVISOR_TIMEOUT.as_secs();
+            return LabError::environment(format!(
+                "the supervisor is not responding: it has answered no request for {seconds} s"
+            ));
         }
     }
 }

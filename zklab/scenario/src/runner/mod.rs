@@ -79,9 +79,9 @@ const WARMUP_TIMEOUT: Duration = Duration::from_secs(10);
 const WARMUP_WRITES: u64 = 20;
 /// Time after which the steps start with fewer writes, as those of a light workload do.
 const WARMUP_WRITES_TIMEOUT: Duration = Duration::from_millis(500);
-/// Upper bound on the duration of the workload.
+/// Time by which the workload may outlast the scenario's duration.
 const LOAD_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Maximum time to wait for the workload to stop.
+/// Maximum time to wait for the workload to stop, apart from the expiry of its sessions.
 const LOAD_STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Shortest host stall that is added to the events, in microseconds.
 const STALL_EVENT_MIN_US: u64 = 20_000;
@@ -624,8 +624,9 @@ async fn stop_load_and_compare_trees(
 ) -> Result<LoadSummary, LabError> {
     executor.load.stop();
     apps::resolve_link_effects(executor).await;
+    let expiry = Duration::from_micros(executor.plan.session_timeout_us) * 3;
     let load = match load {
-        Ok(load) => join_load(load, executor.lab.scale_timeout(LOAD_STOP_TIMEOUT)).await,
+        Ok(load) => join_load(load, executor.lab.scale_timeout(LOAD_STOP_TIMEOUT) + expiry).await,
         Err(failure) => Err(failure),
     };
     if executor.plan.check.is_on(checks::DIGEST) && convergence.trees == TreeComparison::Unknown {
@@ -650,7 +651,7 @@ fn start_load(
         via: case.plan.via,
         rate: case.plan.rate,
         mix: OpMix::parse(&case.plan.mix)?,
-        for_: LOAD_MAX,
+        for_: LOAD_MAX + Duration::from_micros(case.plan.duration_us),
         session_timeout: Duration::from_micros(case.plan.session_timeout_us),
         history: run_dir.file("history.ndjson"),
         seed: case.plan.load_seed(),
@@ -690,7 +691,8 @@ async fn join_load(mut load: LoadTask, limit: Duration) -> Result<LoadSummary, L
         Ok(done) => done.doing(|| "the workload crashed".to_owned())?,
         Err(_) => {
             load.abort();
-            Err(LabError::new(Exit::Missed, "the workload did not stop"))
+            let cause = format!("the workload did not stop within {} s", limit.as_secs());
+            Err(LabError::new(Exit::Missed, cause))
         }
     }
 }

@@ -67,7 +67,12 @@ impl Executor {
                 return Ok(named);
             }
 
-            if self.has_timed_out(begin_us, self.lab.scale_timeout(ROLE_TIMEOUT)) {
+            let timeout = if step.optional {
+                self.lab.scale_timeout(ROLE_TIMEOUT)
+            } else {
+                self.at_least_failover(ROLE_TIMEOUT)
+            };
+            if self.has_stalled(begin_us, timeout).await {
                 return Err(format!(
                     "no nodes currently match the labels of {:?}",
                     step.do_

@@ -29,8 +29,8 @@ use crate::spec::private;
 
 /// Hidden subcommand that runs a [`Watchdog`]. Its argument is the value of the run's marker.
 pub const WATCHDOG: &str = "__watchdog";
-/// Default timeout of an `exec` step.
-pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time for which an `exec` step without a limit may print nothing.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between SIGTERM and SIGKILL for a program that has timed out.
 const SIGTERM_GRACE: Duration = Duration::from_secs(2);
 
@@ -105,16 +105,28 @@ impl ProgramRunner {
 
     /// Runs the command of an `exec` step in a shell. Its output goes to a file in the run
     /// directory.
-    pub(crate) async fn run_step(&self, id: &str, text: &str, within: Duration) -> ProgramResult {
+    pub(crate) async fn run_step(
+        &self,
+        id: &str,
+        text: &str,
+        within: Option<Duration>,
+    ) -> ProgramResult {
         let start_us = now_us();
         let log = self.log_file(id);
         // Without a watchdog, the step still runs correctly.
         let _watchdog = self.start_watchdog();
 
         let (end, succeeded) = match self.spawn_shell(text, &log) {
-            Ok(child) => match wait_or_kill(child, within).await {
-                Some(status) => (ExitReason::from(status).to_string(), status.success()),
-                None => (describe_timeout(within), false),
+            Ok(child) => match (wait_or_kill(child, within, &log).await, within) {
+                (Some(status), _) => (ExitReason::from(status).to_string(), status.success()),
+                (None, Some(within)) => (describe_timeout(within), false),
+                (None, None) => (
+                    format!(
+                        "{} without output; `within` sets a limit",
+                        describe_timeout(SILENCE_TIMEOUT)
+                    ),
+                    false,
+                ),
             },
             Err(error) => (format!("failed to start: {error}"), false),
         };
@@ -180,10 +192,28 @@ impl ProgramRunner {
 }
 
 /// Waits for a process group leader to exit. On timeout, terminates the group and returns `None`.
-async fn wait_or_kill(mut child: Child, within: Duration) -> Option<ExitStatus> {
-    if let Ok(status) = timeout(within, child.wait()).await {
-        return status.ok();
+/// Without `within`, the time starts again whenever `log` grows.
+async fn wait_or_kill(
+    mut child: Child,
+    within: Option<Duration>,
+    log: &Path,
+) -> Option<ExitStatus> {
+    loop {
+        let output = log.metadata().and_then(|file| file.modified()).ok();
+        let silence = output
+            .and_then(|time| time.elapsed().ok())
+            .unwrap_or_default();
+        let left = within.unwrap_or(SILENCE_TIMEOUT.saturating_sub(silence));
+        if let Ok(status) = timeout(left, child.wait()).await {
+            return status.ok();
+        }
+
+        let has_printed = log.metadata().and_then(|file| file.modified()).ok() != output;
+        if within.is_some() || !has_printed {
+            break;
+        }
     }
+
     signal_group(&child, Signal::SIGTERM);
     let _ = timeout(SIGTERM_GRACE, child.wait()).await;
     signal_group(&child, Signal::SIGKILL);

@@ -68,7 +68,7 @@ impl RoundOptions {
         if let Some(deadline_us) = self.deadline_us {
             // The startup must not time out before the deadline, so round up.
             let left_ms = deadline_us.saturating_sub(request.asked_us) / 1000 + 1;
-            request.timeout_ms = request.timeout_ms.min(left_ms);
+            request.limit_ms = Some(left_ms).filter(|ms| *ms < request.timeout_ms);
         }
     }
 

@@ -100,7 +100,7 @@ impl ServiceChecks {
         let limit = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
         loop {
             let left = limit.saturating_sub(begin.elapsed()).max(RETRY_INTERVAL);
-            let attempt = executor.programs.run_step(name, command, left).await;
+            let attempt = executor.programs.run_step(name, command, Some(left)).await;
             let end = if attempt.ok {
                 // After this request, the host reaches every port that the service has opened.
                 let _ = executor.lab.status().await;
@@ -146,7 +146,7 @@ impl ServiceChecks {
     pub(crate) async fn run_verification(&self, programs: &ProgramRunner) -> Option<ProgramResult> {
         let limit = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
         let command = self.verify.as_ref()?;
-        let result = programs.run_step(VERIFICATION, command, limit).await;
+        let result = programs.run_step(VERIFICATION, command, Some(limit)).await;
         Some(ProgramResult {
             command: conceal_command(command),
             ..result

@@ -14,8 +14,8 @@ use zklab_net::probe::login::Login;
 
 use crate::artifacts::facts::TreeComparison;
 
-/// Timeout for each request to a server.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for which a server may send nothing. A JVM with much data pauses for seconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Number of attempts to read all trees while no client writes.
 const READ_ATTEMPTS: usize = 5;
 

@@ -228,7 +228,7 @@ fn start_lab(planned: &BenchLab, nodes: u8, number: usize) -> Result<BenchTarget
     let request = planned.request(lab.clone(), nodes, number)?;
     let mut lease = Connection::launch_for_benchmark(request.net)?;
     let report: UpReport = lease
-        .call(&Request::Up(request), |_| true)?
+        .call(&Request::Up(Box::new(request)), |_| true)?
         .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;
 
     let info: LabInfo = call_supervisor(&lab, &Request::Info)?;

@@ -37,12 +37,8 @@ use crate::node::{NodeSpec, tail};
 
 /// Maximum time for a server to shut down gracefully.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum time for the ensemble to serve again after a membership change.
-const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time for the packet decoder to report a learner synchronization.
 const LEARNER_SYNC_EVENT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum time to wait for the first write of the lab's own clients.
-const FIRST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Number of voters, and how many of them are serving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +100,7 @@ pub(super) async fn add(
     let old = VoterCounts::count(ensemble, &status, None);
     create_node(lab, &spec, use_reconfig)?;
 
-    let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
+    let deadline = (request.timeout_ms).map(|ms| Instant::now() + Duration::from_millis(ms));
     let mut first_us = None;
     // Voters that do not list the new node can still point it to their leader, if they also form a
     // quorum of the new member list.
@@ -135,11 +131,12 @@ pub(super) async fn add(
     } else if needs_restarts {
         let clients = ContinuousWriters::start(ensemble);
         clients
-            .wait_for_first_acks(Instant::now() + FIRST_WRITE_TIMEOUT)
+            .wait_for_first_acks(Instant::now() + ensemble.response_timeout())
             .await;
         restarted = rolling_restart_others(lab, &status, spec.id, clients, progress).await?;
         // The new node may start serving only after all the others have been restarted.
-        let deadline = deadline.max(Instant::now() + FIRST_WRITE_TIMEOUT);
+        let earliest = Instant::now() + ensemble.response_timeout();
+        let deadline = deadline.map(|deadline| deadline.max(earliest));
         let at_us = await_serving(ensemble, &spec, deadline).await?;
         first_us = first_us.or(Some(at_us));
     }
@@ -257,14 +254,17 @@ fn create_node(lab: &Lab, spec: &NodeSpec, use_reconfig: bool) -> Result<(), Lab
 async fn await_serving(
     lab: &Ensemble,
     spec: &NodeSpec,
-    deadline: Instant,
+    deadline: Option<Instant>,
 ) -> Result<u64, LabError> {
     let id = spec.id;
     let is_settled = |lab: &Ensemble| {
         let view = lab.reported_state(id);
         view.serving || view.process.is_none()
     };
-    lab.wait_until(deadline, is_settled).await;
+    match deadline {
+        Some(deadline) => lab.wait_until(deadline, is_settled).await,
+        None => lab.wait_for_rejoin(is_settled).await,
+    };
 
     let view = lab.reported_state(id);
     let log = || tail(&spec.log_file(), 5).join("\n  ");
@@ -437,7 +437,7 @@ pub(super) async fn rm(
     let clients = if spec.is_voter() && !use_reconfig {
         let clients = ContinuousWriters::start(ensemble);
         clients
-            .wait_for_first_acks(Instant::now() + FIRST_WRITE_TIMEOUT)
+            .wait_for_first_acks(Instant::now() + ensemble.response_timeout())
             .await;
         Some(clients)
     } else {
@@ -454,8 +454,8 @@ pub(super) async fn rm(
             // If only one voter remains, it serves only after its restart with the new list.
             if remaining.all > 1 {
                 let serves = |lab: &Ensemble| lab.serving_leader().is_some();
-                let deadline = Instant::now() + SERVE_TIMEOUT;
-                ensemble.wait_until(deadline, serves).await;
+                // The restart of the first node reports it if no leader is elected.
+                ensemble.wait_for_rejoin(serves).await;
             }
             rolling_restart_others(lab, &status, id, clients, progress).await?
         }

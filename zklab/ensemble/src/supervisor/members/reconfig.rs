@@ -12,14 +12,12 @@ use zklab_base::error::{Exit, LabError};
 use zklab_base::event::Role;
 use zklab_net::probe::session::SessionError;
 
-use super::{FIRST_WRITE_TIMEOUT, Lab, SERVE_TIMEOUT, stop_writers_get_pause_ms};
+use super::{Lab, stop_writers_get_pause_ms};
 use crate::cluster::Ensemble;
 use crate::load::writers::ContinuousWriters;
 use crate::node::NodeSpec;
 use crate::node::config::server_line;
 
-/// Timeout of the session and of each request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -52,10 +50,10 @@ pub(super) async fn reconfigure(
     let ensemble = &lab.ensemble;
     let clients = ContinuousWriters::start(ensemble);
     clients
-        .wait_for_first_acks(Instant::now() + FIRST_WRITE_TIMEOUT)
+        .wait_for_first_acks(Instant::now() + ensemble.response_timeout())
         .await;
 
-    let deadline = Instant::now() + SERVE_TIMEOUT;
+    let deadline = Instant::now() + ensemble.rejoin_timeout();
     loop {
         let why = match reconfig_unless_applied(ensemble, spec, joins).await {
             Ok(true) => break,
@@ -92,7 +90,7 @@ pub(super) async fn reconfigure(
     };
     ensemble.wait_until(deadline, has_role).await;
     clients
-        .wait_for_next_ack(Instant::now() + FIRST_WRITE_TIMEOUT)
+        .wait_for_next_ack(Instant::now() + ensemble.response_timeout())
         .await;
     stop_writers_get_pause_ms(clients).await
 }
@@ -118,9 +116,9 @@ async fn reconfig_unless_applied(
         .login
         .open_with(
             lab.connect_without_relay(leader),
-            REQUEST_TIMEOUT,
+            lab.response_timeout(),
             None,
-            REQUEST_TIMEOUT,
+            lab.response_timeout(),
         )
         .await?;
 

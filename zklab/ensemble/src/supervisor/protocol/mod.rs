@@ -53,11 +53,13 @@ const SESSION_TIMEOUT_MAX_MS: u64 = 3_600_000;
 #[serde(tag = "cmd", rename_all = "kebab-case")]
 pub enum Request {
     /// Start the lab. This is the first request to every supervisor.
-    Up(UpRequest),
+    Up(Box<UpRequest>),
     /// Probe all nodes and return their status.
     Status,
     /// Return the lab's addresses and file paths.
     Info,
+    /// Return when a server last made progress in loading its data, on the monotonic clock.
+    LastLoading,
     /// Return the lab's options and its actions so far.
     Commands,
     /// Intercept the servers' disk calls from now on. Returns whether that restarted them.
@@ -156,8 +158,11 @@ pub struct UpRequest {
     /// Seed for the random behavior of the links.
     #[serde(default)]
     pub seed: u64,
-    /// Maximum time for the lab to start, in milliseconds.
+    /// Time for which the starting lab may make no progress, in milliseconds.
     pub timeout_ms: u64,
+    /// The user's limit on the whole start, in milliseconds. It replaces `timeout_ms`.
+    #[serde(default)]
+    pub limit_ms: Option<u64>,
     /// Which file system calls to intercept, for power loss, failing fsync and full disks.
     #[serde(default)]
     pub disks: InterceptMode,
@@ -224,6 +229,7 @@ impl UpRequest {
             publish: None,
             seed: 0,
             timeout_ms: 10_000,
+            limit_ms: None,
             one_by_one: false,
             clocks: false,
             asked_us: now_us(),

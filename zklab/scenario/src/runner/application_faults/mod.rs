@@ -715,7 +715,7 @@ impl FaultInjector {
             .await
         {
             tokio::select! {
-                _ = self.executor.wait_converged(None, RECOVERY_TIMEOUT) => {}
+                _ = self.executor.wait_converged(None, None) => {}
                 () = self.executor.stopped() => {}
             }
         }

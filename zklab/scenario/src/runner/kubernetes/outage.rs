@@ -19,10 +19,10 @@ use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::FaultKind;
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::faults::Fault;
+use zklab_ensemble::cluster::progress::START_TIMEOUT;
 use zklab_ensemble::cluster::select;
 use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_ensemble::fault::action::{ActionReport, NodeAction};
-use zklab_ensemble::fault::process::SERVE_TIMEOUT;
 
 use super::kubectl;
 use super::lab::ClusterLab;
@@ -143,7 +143,7 @@ impl ClusterLab {
             let id = group[0];
             let serves =
                 |state: &ClusterState| state.node(id).is_serving() && state.status().quorum;
-            let limit = self.scale_timeout(SERVE_TIMEOUT);
+            let limit = self.scale_timeout(START_TIMEOUT);
             if mode.is_rolling && !self.wait_until(limit, serves).await {
                 let cause = format!(
                     "{id} did not resume serving within {} s, so the remaining nodes were not \
