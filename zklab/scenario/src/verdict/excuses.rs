@@ -120,6 +120,14 @@ fn blame_host(
         session_timeout_us: facts.setup.session_timeout_us,
         leader_timeout_us: rules.allowed.leader_timeout_us,
     };
+    if !facts
+        .steps
+        .failed
+        .iter()
+        .all(|(step, _)| may_have_delayed(run, &delays, step))
+    {
+        return None;
+    }
     let lost_us = delays.explain_all(findings.missed().map(|result| result.timing))?;
 
     // `StallMessage` parses the first of these reasons.
@@ -169,4 +177,20 @@ mod tests {
             assert!(!is_spoiled_by_host(&findings), "{findings:?}");
         }
     }
+}
+
+/// Returns true if the host can have caused the failure of a step, by a delay before that failure.
+fn may_have_delayed(run: &RunEvidence, delays: &HostDelays, step: &str) -> bool {
+    if run.facts.steps.rejected.iter().any(|id| id == step) {
+        return false;
+    }
+
+    let failure = run
+        .schedule
+        .iter()
+        .rfind(|line| line.step == step && !line.ok);
+    let failed_us = failure.map_or(run.facts.end_us, |line| line.t_us);
+    delays
+        .explain_timeout(&(0..failed_us), delays.leader_timeout_us)
+        .is_some()
 }

@@ -109,7 +109,7 @@ impl Findings {
         // ensemble that it depends on never recovered.
         let mut missed = Vec::from_iter(self.missed().map(ExpectationResult::describe)).join("; ");
         if self.missed().any(ExpectationResult::is_about_program) {
-            if let Some(observed) = &self.excuse {
+            if let Some(observed @ Excuse::Setup(_)) = &self.excuse {
                 missed += &format!(" (also observed: {observed})");
             }
             let verdict = if self.is_unrecovered {

@@ -44,6 +44,7 @@ use crate::artifacts::omission::Omission;
 use crate::artifacts::record::{RunRecord, Verdict};
 use crate::artifacts::upgrade::{self, RunFormat};
 use crate::spec::checks;
+use crate::spec::expect::ExpectationResult;
 use crate::spec::limit_table::{Limit, WriterEffect};
 use crate::spec::limits::ScenarioLimits;
 
@@ -154,7 +155,27 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     } else {
         findings.add_omission(checks::AVAILABILITY, consistency::turned_off());
     }
+    let availability_count = findings.expects.len();
     findings.expects.extend(of_limits);
+
+    // A step that the lab has rejected is a cause itself, and a failed step may explain a limit.
+    let is_about = |result: &ExpectationResult, step: &str| result.what == format!("step {step}");
+    let is_rejected = |result: &ExpectationResult| {
+        facts
+            .steps
+            .rejected
+            .iter()
+            .any(|step| is_about(result, step))
+    };
+    let is_failed_step = |result: &ExpectationResult| {
+        facts
+            .steps
+            .failed
+            .iter()
+            .any(|(step, _)| is_about(result, step))
+    };
+    findings.expects[availability_count..].sort_by_key(|result| !is_failed_step(result));
+    findings.expects.sort_by_key(|result| !is_rejected(result));
 
     findings.excuse = excuses::find(run, record, &figures, &rules, &findings);
     let misses_latency = findings

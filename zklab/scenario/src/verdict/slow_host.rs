@@ -85,7 +85,7 @@ impl HostDelays {
 
     /// Returns the time lost during `period` if it could trigger a timeout. The margin is a third
     /// of the timeout: a client pings after one third, and disconnects after two.
-    fn explain_timeout(&self, period: &Range<u64>, timeout_us: u64) -> Option<u64> {
+    pub(super) fn explain_timeout(&self, period: &Range<u64>, timeout_us: u64) -> Option<u64> {
         Some(self.lost_us(period, timeout_us)).filter(|lost_us| *lost_us >= timeout_us / 3)
     }
 
