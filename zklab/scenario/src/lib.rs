@@ -36,6 +36,7 @@ pub use self::artifacts::timestamp::utc_timestamp;
 pub use self::plan::Plan;
 pub use self::runner::existing_lab::ExistingLab;
 pub use self::runner::host_monitor::HostMonitor;
+pub use self::runner::progress::CaseProgress;
 pub use self::runner::user_command::{UserCommand, shell_join};
 pub use self::runner::{Case, ServerSelection, run, shell_path};
 pub use self::spec::Scenario;

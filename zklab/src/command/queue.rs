@@ -161,6 +161,7 @@ mod tests {
             on: None,
             subject: None,
             lab_options: None,
+            progress: zklab_scenario::CaseProgress::default(),
         }
     }
 

@@ -33,6 +33,8 @@ pub struct Printer {
     pub verbose: bool,
     /// Show progress on stderr.
     pub progress: bool,
+    /// Print the steps of a running case to stderr, also without a terminal.
+    pub(crate) logs_steps: bool,
     /// Color setting for stdout.
     pub paint: Colorizer,
     /// Maximum line width in columns.
@@ -91,6 +93,7 @@ impl Printer {
             quiet,
             verbose,
             progress: progress && !json && !quiet && can_draw,
+            logs_steps: progress,
             paint: Colorizer { on: color && !json },
             width: width.max(WIDTH),
             user_arguments: None,

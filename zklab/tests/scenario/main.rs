@@ -86,7 +86,12 @@ fn run_gives_verdict_saves_run_directory_and_cleans_up() {
         "run", file, "--seed", "7", "--net", "loopback", "--junit", "j.xml",
     ]);
     assert_not_failed(&result);
-    let last = result.1.lines().last().unwrap();
+    assert_eq!(result.1.matches(" s  kill n").count(), 2, "{}", result.1);
+    let last = result
+        .1
+        .lines()
+        .rfind(|line| !line.starts_with(' '))
+        .unwrap();
     assert!(
         last == "1 passed, 0 failed, 0 skipped"
             || last == "0 passed, 0 failed, 0 skipped, 1 inconclusive",

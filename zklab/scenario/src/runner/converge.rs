@@ -301,6 +301,7 @@ impl Executor {
     /// Sends a request to the supervisor and records it in the schedule as a `final` step.
     async fn run_final_action(&self, text: &str, request: Request) {
         let t_us = self.lab.timeline_now_us();
+        let _activity = self.lab.progress.begin(text);
         let done = self.lab.call::<Value>(request).await;
         let line = ScheduleLine {
             t_us,
@@ -310,6 +311,7 @@ impl Executor {
             ok: done.is_ok(),
             text: done.map_or_else(|failure| failure.cause, |_| "done".to_owned()),
         };
+        self.show(&line);
         self.records().schedule.push(line);
     }
 
@@ -425,6 +427,7 @@ impl Executor {
         healed: Option<&[NodeId]>,
         timeout: Duration,
     ) -> (TreeComparison, Option<u64>) {
+        let _activity = self.lab.progress.begin("comparing the data trees");
         self.load.stop();
 
         let begin = Instant::now();

@@ -224,6 +224,7 @@ impl Executor {
             begin_us: self.lab.timeline_now_us(),
         });
 
+        let _workload = self.lab.progress.begin("running the workload");
         let mut tasks = JoinSet::new();
         for step in steps {
             let executor = Arc::clone(self);
@@ -327,6 +328,7 @@ impl Executor {
             waited = due => waited,
         };
 
+        let _activity = waited.is_ok().then(|| self.lab.progress.begin(step.text()));
         let _running = waited.is_ok().then(|| RunningStep::start(self));
         let (mut line, effect) = match waited {
             Ok(resolved) => match step.exec_command() {
@@ -342,6 +344,7 @@ impl Executor {
         if action::healed_step(&step.do_).is_none() && line.do_ != action::WAIT {
             line.do_ = step.text();
         }
+        self.show(&line);
 
         let t_us = self.lab.timeline_now_us();
         let mut records = self.records();
@@ -349,6 +352,19 @@ impl Executor {
         records.effects.push(effect);
         records.schedule.push(line);
         round.step_completion_times[&step.id].send_replace(Some(t_us));
+    }
+
+    /// Adds an executed action to the case's progress.
+    pub(super) fn show(&self, line: &ScheduleLine) {
+        let text = match (line.ok, action::exec_command(&line.do_)) {
+            (true, None) if line.do_ == action::WAIT => return,
+            (true, None) => line.resolved.clone(),
+            (_, Some(_)) => format!("{}: {}", line.resolved, line.text),
+            (false, None) => format!("{} failed: {}", line.resolved, line.text),
+        };
+        self.lab
+            .progress
+            .add_line(self.lab.timeline_now_us(), &text);
     }
 
     /// Waits until all triggers of the step have fired.
@@ -466,6 +482,7 @@ impl Executor {
         let mut idle_since_us = begin_us.max(round.begin_us + round.length_us);
         let mut writes = self.load.writes();
 
+        let _activity = self.lab.progress.begin(format!("waiting for {what}"));
         let mut trigger = std::pin::pin!(trigger);
         loop {
             if let Ok(result) = tokio::time::timeout(SAMPLE_INTERVAL, &mut trigger).await {
@@ -596,6 +613,9 @@ impl Executor {
                     let mut records = self.records();
                     records.last_heal_us = records.last_heal_us.max(heal_us);
                     if let Some(warning) = &summary.timeout {
+                        self.lab
+                            .progress
+                            .add_line(self.lab.timeline_now_us(), warning);
                         records
                             .facts
                             .notes

@@ -22,7 +22,7 @@ use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::links::NetKind;
 
-use super::{Case, ServerSelection};
+use super::{Case, CaseProgress, ServerSelection};
 use crate::plan::Plan;
 use crate::spec::Scenario;
 
@@ -134,6 +134,7 @@ impl ExistingLab {
             on: Some(self.clone()),
             subject: None,
             lab_options: Some(Vec::new()),
+            progress: CaseProgress::default(),
         })
     }
 

@@ -16,12 +16,13 @@ use zklab_ensemble::cluster::status::Status;
 use zklab_ensemble::fault::step::{self, StepOptions};
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
-use zklab_ensemble::supervisor::protocol::{Request, UpReport, UpRequest};
+use zklab_ensemble::supervisor::protocol::{ProgressMessage, Request, UpReport, UpRequest};
 use zklab_net::links::NetKind;
 use zklab_net::probe::login::Login;
 
 use super::existing_lab::{ExistingLab, current_state_events};
 use super::kubernetes::ClusterLab;
+use super::progress::CaseProgress;
 
 /// Time for which the supervisor may leave a trivial request unanswered before it counts as hung.
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(90);
@@ -90,6 +91,8 @@ pub(crate) struct Lab {
     pub(crate) existing: Option<ExistingLab>,
     /// The pods that take the place of a supervisor's nodes, for a run on a cluster.
     pub(super) cluster: Option<Arc<ClusterLab>>,
+    /// Receives what the supervisor reports about its work.
+    pub(super) progress: CaseProgress,
 }
 
 impl Lab {
@@ -97,12 +100,15 @@ impl Lab {
     ///
     /// # Errors
     /// Fails if the lab cannot be started, or its own clients may not write.
-    pub(crate) fn up(request: UpRequest) -> Result<Self, LabError> {
+    pub(crate) fn up(request: UpRequest, progress: &CaseProgress) -> Result<Self, LabError> {
         let root = RuntimeDir::open()?;
         let (name, net, start_us) = (request.name.clone(), request.net, request.asked_us);
         let mut lease = Connection::launch(net)?;
         let report: UpReport = lease
-            .call(&Request::Up(Box::new(request)), |_| true)?
+            .call(
+                &Request::Up(Box::new(request)),
+                forward_to(progress, start_us),
+            )?
             .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;
         if let Some(lockout) = report.lockout {
             return Err(lockout);
@@ -120,6 +126,7 @@ impl Lab {
             keepalive_connection: Some(lease),
             existing: None,
             cluster: None,
+            progress: CaseProgress::default(),
         })
     }
 
@@ -156,6 +163,7 @@ impl Lab {
             keepalive_connection: None,
             existing: Some(existing.clone()),
             cluster: None,
+            progress: CaseProgress::default(),
         })
     }
 
@@ -177,6 +185,7 @@ impl Lab {
             keepalive_connection: None,
             existing: None,
             cluster: Some(Arc::clone(cluster)),
+            progress: CaseProgress::default(),
         })
     }
 
@@ -208,9 +217,10 @@ impl Lab {
             return response.doing(|| "invalid response from the cluster".to_owned());
         }
         let (root, name) = (self.root.clone(), self.name.clone());
+        let forward = forward_to(&self.progress, self.start_us);
         let task = tokio::task::spawn_blocking(move || {
             Connection::open(&root, &name)?
-                .call(&request, |_| true)?
+                .call(&request, forward)?
                 .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))
         });
         tokio::select! {
@@ -286,6 +296,26 @@ impl Lab {
         done = task => done.doing(|| "failed to stop the lab".to_owned())?,
         error = hang => Err(error),
         }
+    }
+}
+
+/// Returns a receiver of a request's interim messages that adds them to the current activity.
+fn forward_to(
+    progress: &CaseProgress,
+    start_us: u64,
+) -> impl FnMut(InterimMessage) -> bool + Send + use<> {
+    let set_detail = progress.detail_setter();
+    let progress = progress.clone();
+    move |message| {
+        match message {
+            InterimMessage::News(ProgressMessage::Doing(text)) => set_detail(text),
+            InterimMessage::News(ProgressMessage::Act(action)) => {
+                let text = format!("  restarted {}: {}", action.id, action.text);
+                progress.add_line(now_us().saturating_sub(start_us), &text);
+            }
+            _ => {}
+        }
+        true
     }
 }
 

@@ -22,6 +22,7 @@ mod monitoring;
 mod owners;
 mod probes;
 pub mod program;
+pub mod progress;
 mod reconnects;
 mod recording;
 mod relay;
@@ -62,6 +63,7 @@ use self::existing_lab::ExistingLab;
 use self::host_monitor::{HostMonitor, HostReading, describe_host};
 use self::lab::Lab;
 use self::program::ProgramRunner;
+use self::progress::CaseProgress;
 use self::round::RoundOptions;
 pub use self::servers::ServerSelection;
 use self::test_options::TestOptions;
@@ -106,6 +108,8 @@ pub struct Case {
     /// The lab options with which `zklab run` repeats the case from its scenario, apart from
     /// `--server`. `None` if only the run directory describes the lab.
     pub lab_options: Option<Vec<OsString>>,
+    /// Receives what the case is doing.
+    pub progress: CaseProgress,
 }
 
 impl Case {
@@ -215,6 +219,8 @@ fn run_within(
     options: Option<&TestOptions>,
     round: &RoundOptions,
 ) -> Result<RunRecord, LabError> {
+    let _whole = case.progress.begin("checking and saving the results");
+    let starting = case.progress.begin("starting the lab");
     let run_dir = RunDir::create(&case.folder)?;
     case.save_plan(&run_dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -238,10 +244,13 @@ fn run_within(
 
     let lab = match &case.on {
         Some(existing) => Lab::attach(existing),
-        None => Lab::up(request),
+        None => Lab::up(request, &case.progress),
     };
+    drop(starting);
+
     match lab {
-        Ok(lab) => {
+        Ok(mut lab) => {
+            lab.progress = case.progress.clone();
             record.lab_start_us = lab.start_us;
             record.server.clone_from(&lab.server);
             record.net = lab.net.to_string();
@@ -500,6 +509,7 @@ async fn execute(
     info: &LabInfo,
     run_dir: &RunDir,
 ) -> Result<Arc<Executor>, (Arc<Executor>, LabError)> {
+    let preparing = case.progress.begin("starting the workload");
     let election = initial_leader::elect(&lab, case.plan.setup.leader);
     let elected = round.limit(election).await.unwrap_or(Ok(()));
     let started = apps::start_deferred(&lab, &case.plan).await;
@@ -548,6 +558,8 @@ async fn execute(
     executor.record_failed_key("lab.leader", elected);
     executor.record_failed_key("lab.apps", started);
     executor.record_failed_key("lab.data", written_back);
+    drop(preparing);
+
     let sampler = tokio::spawn(Arc::clone(&executor).sample_periodically());
     let outcome = match &case.subject {
         None => {
@@ -562,6 +574,9 @@ async fn execute(
     let is_interrupted = matches!(&outcome, Ok(Some(ran)) if ran.is_interrupted);
     let load_task = load.as_ref().ok().map(JoinHandle::abort_handle);
     let finish = async {
+        let _finishing = case
+            .progress
+            .begin("waiting for the servers and the clients to finish");
         let mut convergence = executor.converge().await;
         executor.load.stop();
         let measured = availability::measure(&executor, canaries, &convergence, run_dir).await;

@@ -698,8 +698,12 @@ fn parse_exec<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String
     if texts.iter().any(|text| text.trim().is_empty()) {
         return Err(exec.error("\"exec\" has no command"));
     }
-    let commands = texts.iter().map(|text| private::read_command(text, exec.file()));
-let words = commands.map(|command| action::exec_action(&command)).collect();
+    let commands = texts
+        .iter()
+        .map(|text| private::read_command(text, exec.file()));
+    let words = commands
+        .map(|command| action::exec_action(&command))
+        .collect();
     Ok(Some((exec, words)))
 }
 

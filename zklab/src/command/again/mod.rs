@@ -11,7 +11,7 @@ use zklab_ensemble::fault::step::StepOptions;
 use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::record::{ScheduleLine, Summary};
 use zklab_scenario::plan::PlannedStep;
-use zklab_scenario::{Case, Plan, RunDir, ServerSelection};
+use zklab_scenario::{Case, CaseProgress, Plan, RunDir, ServerSelection};
 
 use self::failure::FailureIdentity;
 use self::saved_run::SavedRun;
@@ -48,6 +48,7 @@ pub(super) fn case(plan: Plan, servers: ServerSelection, net: NetKind) -> Result
         on: None,
         subject: None,
         lab_options: None,
+        progress: CaseProgress::default(),
         net: network_for_plan(net, &plan)?,
         plan,
         servers,

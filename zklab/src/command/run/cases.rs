@@ -12,7 +12,7 @@ use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::planned::{PlannedScenario, PlannedServer};
 use zklab_scenario::runner::kubernetes::ClusterTarget;
-use zklab_scenario::{Case, ExistingLab, Plan, Scenario, ServerSelection};
+use zklab_scenario::{Case, CaseProgress, ExistingLab, Plan, Scenario, ServerSelection};
 
 use super::{nothing_started_error, supported_network_for_plan};
 use crate::cli::run::{FirstSeed, RunArgs};
@@ -185,6 +185,7 @@ impl CaseGenerator {
             on: None,
             subject: None,
             lab_options: Some(self.lab_options.clone()),
+            progress: CaseProgress::default(),
         };
         Ok(QueuedCase {
             case,

@@ -7,6 +7,7 @@ mod kubernetes;
 mod recorder;
 mod result_log;
 mod staged_file;
+mod step_log;
 mod workers;
 
 use std::collections::BTreeMap;

@@ -10,6 +10,7 @@ use zklab_scenario::artifacts::planned::PlannedScenario;
 use zklab_scenario::artifacts::saved_record::SavedRecord;
 use zklab_scenario::{Case, HostMonitor, RunDir, RunRecord, Verdict, shell_path};
 
+use super::step_log::StepLog;
 use super::workers::{SharedQueue, WorkerEvent, lock};
 use super::{ResultLog, RunOptions};
 use crate::cli::run::{InconclusiveAs, KeepPolicy};
@@ -29,6 +30,7 @@ struct ResultRecorder<'a> {
     options: &'a RunOptions,
     log: &'a mut ResultLog,
     progress: Progress,
+    steps: StepLog,
     /// The last advice for a skipped case, which the next ones do not repeat.
     shown_hint: Option<String>,
 }
@@ -52,6 +54,8 @@ pub(in crate::command) fn run_queue(
         options,
         log,
         progress: Progress::bar(out, queue.remaining()),
+        // A round of `zklab chaos` has hundreds of steps.
+        steps: StepLog::new(out.logs_steps && options.round.is_none(), options.jobs == 1),
         shown_hint: None,
     };
     let (work, events) = SharedQueue::start_workers(queue, options)?;
@@ -65,8 +69,11 @@ pub(in crate::command) fn run_queue(
             return Ok(());
         }
 
-        match events.recv_timeout(INTERRUPT_POLL_INTERVAL) {
-            Ok(WorkerEvent::Started(scenario_index, pending)) => {
+        let event = events.recv_timeout(INTERRUPT_POLL_INTERVAL);
+        recorder.steps.show(out, &recorder.progress);
+        match event {
+            Ok(WorkerEvent::Started(scenario_index, pending, progress)) => {
+                recorder.steps.add(&pending, progress);
                 recorder.log.count_start(scenario_index);
                 recorder.log.set_unfinished(pending);
             }
@@ -75,6 +82,7 @@ pub(in crate::command) fn run_queue(
                 (recorder.progress).suspend_while(|| report::retry(out, &spoiled));
             }
             Ok(WorkerEvent::Finished(queued, record)) => {
+                recorder.steps.remove(&record);
                 target_lab::delete_workload_znodes(&queued.case);
                 lock(&work.running).remove(&queued.case.folder);
                 inspect(&queued.case);
@@ -147,6 +155,7 @@ impl ResultRecorder<'_> {
 
         let totals = report::finished_totals(&self.log.summary);
         self.progress.advance(&totals.to_string());
+        self.steps.set_totals(totals.to_string());
         Ok(has_failed)
     }
 }

@@ -9,7 +9,7 @@ use std::{fs, thread};
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_scenario::runner::kubernetes::ClusterTarget;
-use zklab_scenario::{Case, RunRecord, Verdict};
+use zklab_scenario::{Case, CaseProgress, RunRecord, Verdict};
 
 use super::{ChaosRound, RunOptions, skipped_record};
 use crate::command::queue::{CaseQueue, QueuedCase};
@@ -25,7 +25,7 @@ const EVENTS_PER_CASE: usize = 2;
 pub(super) enum WorkerEvent {
     /// A case of the scenario with this index starts. The record stands for the case until it has
     /// a result.
-    Started(usize, RunRecord),
+    Started(usize, RunRecord, CaseProgress),
     /// The host has spoiled an attempt, and the next one starts.
     Retrying {
         spoiled: Box<RunRecord>,
@@ -138,12 +138,14 @@ impl SharedQueue {
         sender: &mpsc::SyncSender<WorkerEvent>,
     ) -> Option<Result<QueuedCase, LabError>> {
         let mut queue = lock(&self.queue);
-        let next = queue.pop_case_within_deadline(now_us())?;
-        if let Ok(queued) = &next
+        let mut next = queue.pop_case_within_deadline(now_us())?;
+        if let Ok(queued) = &mut next
             && queued.unsupported.is_none()
         {
+            queued.case.progress = CaseProgress::recording();
             let pending = self.pending_record(&queued.case, Vec::new());
-            let event = WorkerEvent::Started(queued.scenario_index, pending);
+            let event =
+                WorkerEvent::Started(queued.scenario_index, pending, queued.case.progress.clone());
             sender.send(event).ok()?;
         }
         Some(next)

@@ -13,7 +13,7 @@ use zklab_scenario::runner::run_with;
 use zklab_scenario::runner::test_options::TestOptions;
 use zklab_scenario::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
 use zklab_scenario::{
-    Case, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict, shell_join,
+    Case, CaseProgress, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict, shell_join,
 };
 
 use super::run::{assign_run_dir, network_for_plan};
@@ -112,6 +112,7 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
         on,
         subject: Some(command),
         lab_options: None,
+        progress: CaseProgress::default(),
     };
 
     if args.is_per_request() {

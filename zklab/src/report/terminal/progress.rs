@@ -33,7 +33,7 @@ impl Progress {
     pub fn bar(out: &Printer, length: u64) -> Self {
         let bar = out.progress.then(|| {
             let bar = ProgressBar::new(length);
-            let template = "{bar:30} {pos}/{len}  {msg}  {elapsed:.dim}";
+            let template = "{bar:30} {pos}/{len}  {elapsed:.dim}  {msg}";
             if let Ok(style) = ProgressStyle::with_template(template) {
                 bar.set_style(style);
             }

@@ -220,7 +220,8 @@ async fn execute_plan(
     }
 
     let nodes = lab.target.nodes().collect();
-    let pods = Lab::in_cluster(lab, lab.target.name(), nodes)?;
+    let mut pods = Lab::in_cluster(lab, lab.target.name(), nodes)?;
+    pods.progress = case.progress.clone();
     let facts = recording::initial_facts(case, &pods);
     let executor = Arc::new(Executor::new(
         pods,
