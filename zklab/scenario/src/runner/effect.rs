@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde::Deserialize;
 use serde_json::Value;
-use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_base::event::{FaultDetails, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::action::{ActionReport, GAVE_UP};
 use zklab_ensemble::fault::client::ClientRequest;
@@ -70,6 +70,8 @@ pub(crate) struct StepSummary {
     pub(crate) effect: ObservedEffect,
     /// Id of the network fault that the step has injected.
     pub(crate) fault_id: Option<String>,
+    /// The faults that the step has injected.
+    pub(super) injected: Vec<FaultDetails>,
     /// The supervisor's warning, if it has given up waiting for a server.
     pub(super) timeout: Option<String>,
 }
@@ -83,6 +85,7 @@ impl StepSummary {
             effect,
             fault_id: None,
             timeout: None,
+            injected: Vec::new(),
         }
     }
 
@@ -124,6 +127,8 @@ impl StepSummary {
         };
         let mut summary =
             summary.unwrap_or_else(|_| Self::new("done".to_owned(), ObservedEffect::Certain));
+
+        summary.injected = Vec::deserialize(&response["injected"]).unwrap_or_default();
 
         let has_effect = !matches!(summary.effect, ObservedEffect::None(_));
         if parsed.request.properties().waits && response["exit"] == "missed" && has_effect {

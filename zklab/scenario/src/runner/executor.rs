@@ -26,6 +26,7 @@ use super::effect::{ObservedEffect, StepAttempt, StepSummary};
 use super::existing_lab::{ScopedRequest, heal_request};
 use super::host_monitor::{CpuWaitMeter, HostMonitor};
 use super::lab::Lab;
+use super::last_faults::StepFaults;
 use super::message;
 use super::program::ProgramRunner;
 use crate::artifacts::facts::RunFacts;
@@ -133,8 +134,8 @@ pub(crate) struct ExecutionRecords {
     running_step_count: usize,
     /// When a step last ended its action or its program, on the event timeline.
     last_step_end_us: u64,
-    /// When the last timed fault heals, in microseconds on the event timeline.
-    last_heal_us: u64,
+    /// The faults of the current round's steps.
+    pub(super) step_faults: Vec<StepFaults>,
 }
 
 impl Executor {
@@ -180,7 +181,7 @@ impl Executor {
     }
 
     /// Runs all steps once, and waits until the plan's duration has passed, all timed faults have
-    /// healed, and the takeovers are complete.
+    /// healed, the takeovers are complete, and the servers have reacted to the remaining faults.
     pub(crate) async fn run_plan(self: &Arc<Self>) {
         self.run_round(self.plan.steps.clone()).await;
     }
@@ -233,11 +234,12 @@ impl Executor {
         }
         let _ = tasks.join_all().await;
 
-        let end_us = round.begin_us + self.plan.duration_us;
-        let end_us = end_us.max(self.records().last_heal_us);
         let end = async {
-            self.sleep_until(end_us).await;
+            self.sleep_until(round.begin_us + self.plan.duration_us)
+                .await;
+            self.await_timed_faults().await;
             self.await_takeovers().await;
+            self.await_reaction(round.begin_us).await;
         };
         tokio::select! {
             () = end => {}
@@ -609,9 +611,11 @@ impl Executor {
             let t_us = self.lab.timeline_now_us();
             match self.send(&parsed).await {
                 Ok(summary) => {
-                    let heal_us = self.lab.timeline_now_us() + parsed.lasts_us;
                     let mut records = self.records();
-                    records.last_heal_us = records.last_heal_us.max(heal_us);
+                    records.step_faults.push(StepFaults {
+                        injected: summary.injected.clone(),
+                        end_us: self.lab.timeline_now_us() + parsed.lasts_us,
+                    });
                     if let Some(warning) = &summary.timeout {
                         self.lab
                             .progress

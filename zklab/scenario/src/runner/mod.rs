@@ -16,6 +16,7 @@ pub mod kubernetes;
 pub(crate) mod lab;
 mod lab_request;
 mod labels;
+mod last_faults;
 mod log_comparison;
 pub(crate) mod message;
 mod monitoring;
