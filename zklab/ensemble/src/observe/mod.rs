@@ -2,6 +2,7 @@
 //! the messages about each transaction, and host stalls.
 
 pub mod elections;
+pub mod imported_znodes;
 pub(crate) mod last_commit;
 pub mod ownership;
 pub mod stall;

@@ -21,6 +21,7 @@ use zklab_base::event::HexZxid;
 use super::protocol::ImportedData;
 use crate::disk::free_space;
 use crate::node::private_files;
+use crate::observe::imported_znodes::ImportedZnodes;
 
 /// Subdirectory of `dataDir` and `dataLogDir` that contains the data.
 const VERSION_DIR: &str = "version-2";
@@ -50,6 +51,16 @@ pub(super) struct ImportFiles {
     logs: PathBuf,
     /// The files that a server needs to start, in the order in which they must be copied.
     files: Vec<PathBuf>,
+}
+
+/// What the lab has learned from its own copy of the data.
+#[derive(Debug)]
+pub(super) struct LoadedImport {
+    pub(super) data: ImportedData,
+    /// The reason for which zkd would not start from the data by default.
+    pub(super) defect: Option<LabError>,
+    /// The znodes, if they were requested and could be loaded.
+    pub(super) znodes: Option<ImportedZnodes>,
 }
 
 impl ImportSource {
@@ -108,15 +119,15 @@ impl ImportFiles {
         )
     }
 
-    /// Copies the files into each of the data directories `dirs`. Also returns the reason for which
-    /// zkd would not start from them by default, if there is one.
+    /// Copies the files into each of the data directories `dirs`, and loads them.
     ///
     /// # Errors
     /// Fails if the files cannot be copied.
     pub(super) fn copy_to(
         &self,
         dirs: &[PathBuf],
-    ) -> Result<(ImportedData, Option<LabError>), LabError> {
+        lists_znodes: bool,
+    ) -> Result<LoadedImport, LabError> {
         let Some((first, others)) = dirs.split_first() else {
             return Err(LabError::usage(
                 "cannot copy data into a lab without servers",
@@ -131,14 +142,14 @@ impl ImportFiles {
         let files = Vec::from_iter(self.files.iter().map(copy_of));
         let scratch = first.with_file_name(SCRATCH_DIR);
         copy_all(&files, &scratch)?;
-        let (mut imported, defect) = self.describe_copy(&scratch);
+        let mut imported = self.describe_copy(&scratch, lists_znodes);
         fs::remove_dir_all(&scratch).doing(|| format!("cannot remove {}", scratch.display()))?;
 
         for dir in others {
             copy_all(&files, dir)?;
         }
-        imported.ms = ms(now_us() - begin_us);
-        Ok((imported, defect))
+        imported.data.ms = ms(now_us() - begin_us);
+        Ok(imported)
     }
 
     fn check_space(&self, dir: &Path, count: usize) -> Result<(), LabError> {
@@ -162,7 +173,7 @@ impl ImportFiles {
     }
 
     /// Recovers the copy in the data directory `data` as zkd would, which changes that copy.
-    fn describe_copy(&self, data: &Path) -> (ImportedData, Option<LabError>) {
+    fn describe_copy(&self, data: &Path, lists_znodes: bool) -> LoadedImport {
         let recover = |trust_empty_snapshot| {
             let options = StorageOptions {
                 force_sync: false,
@@ -172,7 +183,7 @@ impl ImportFiles {
             let disk = RealDisk::open(data, data, false);
             let opened = disk.and_then(|disk| Storage::open(disk, options));
             opened
-                .map(|(_, found)| (found.last_zxid.0, found.tree.node_count() as u64))
+                .map(|(_, found)| found)
                 .map_err(|error| self.recovery_error(&data.join(VERSION_DIR), &error))
         };
 
@@ -180,7 +191,11 @@ impl ImportFiles {
         let defect = strict.as_ref().err().cloned();
         let lenient = strict.or_else(|_| recover(true));
         let unreadable = lenient.as_ref().err().map(|error| error.cause.clone());
-        let (zxid, znodes) = lenient.unwrap_or_default();
+        let found = lenient.ok();
+        let zxid = found.as_ref().map_or(0, |found| found.last_zxid.0);
+        let znodes = found
+            .as_ref()
+            .map_or(0, |found| found.tree.node_count() as u64);
 
         let imported = ImportedData {
             dir: self.snapshots.clone(),
@@ -195,7 +210,12 @@ impl ImportFiles {
                 .iter()
                 .any(|file| file_name(file).starts_with("log.")),
         };
-        (imported, defect)
+        let listed = found.filter(|_| lists_znodes);
+        LoadedImport {
+            data: imported,
+            defect,
+            znodes: listed.map(|found| ImportedZnodes::of(&found.tree, found.last_zxid)),
+        }
     }
 
     /// Converts a recovery error, replacing the paths of the copy with those of the originals.

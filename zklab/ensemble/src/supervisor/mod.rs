@@ -38,7 +38,7 @@ use std::fs::{self, File};
 use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::str::FromStr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, fcntl};
@@ -72,6 +72,7 @@ use crate::fault::network::new_link_fault_set;
 use crate::fault::takeover::add_owner_gaps;
 use crate::node::descendants;
 use crate::node::tls::ClientFiles;
+use crate::observe::imported_znodes::{ClientWrites, ImportedZnodes};
 use crate::observe::stall::StallMeter;
 
 /// Shortest host stall that is recorded as an event.
@@ -94,6 +95,8 @@ pub struct Lab {
     /// Serializes the adding and removing of nodes.
     membership_lock: tokio::sync::Mutex<()>,
     znode_owners: znode_owners::OwnerTracker,
+    /// The imported znodes and the clients' writes to them, if a case will compare them.
+    import: OnceLock<(Arc<ImportedZnodes>, ClientWrites)>,
     root: RuntimeDir,
     dir: LabDir,
     /// Lock that marks the lab as owned by this process.
@@ -294,6 +297,10 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             let loading_us = ensemble.last_loading_us();
             connection.send_final_response(Ok(loading_us)).await;
         }
+        Request::CompareImport => {
+            let work = async { Ok(up::compare_import(&lab, &progress).await) };
+            connection.respond_unless_disconnected(work).await;
+        }
         Request::Commands => {
             let report = lab.commands.report(ensemble);
             connection.send_final_response(Ok(report)).await;
@@ -447,6 +454,7 @@ impl Lab {
             commands: command_log::CommandLog::new(request),
             membership_lock: tokio::sync::Mutex::default(),
             znode_owners: znode_owners::OwnerTracker::start(&ensemble),
+            import: OnceLock::new(),
             ensemble,
             stall,
             root,

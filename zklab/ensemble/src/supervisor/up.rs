@@ -34,6 +34,7 @@ use crate::cluster::{Ensemble, LabSpec, apps};
 use crate::disk::{InterceptMode, free_space as memory};
 use crate::node::credentials::{self, lockout_error};
 use crate::node::{NodeSpec, ServerKind, VotingRole, config, tls};
+use crate::observe::imported_znodes::{ClientWrites, ImportComparison};
 use crate::syscall::seccomp;
 
 /// Path of the znode that the first write creates.
@@ -159,7 +160,7 @@ pub async fn run(
     let dir = &ensemble.spec.data_dir;
     fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
     tls::remove_authority(dir);
-    let (from, defect) = import_data(ensemble, request, &progress).await?.unzip();
+    let (from, defect) = import_data(lab, request, &progress).await?.unzip();
 
     let started = start_servers(lab, request, from, progress).await;
     started.map_err(|failure| match defect.flatten() {
@@ -278,7 +279,7 @@ pub(super) async fn start_apps(
 
 /// Copies the `--from` data into every server's data directory.
 async fn import_data(
-    ensemble: &Ensemble,
+    lab: &Lab,
     request: &UpRequest,
     progress: &ProgressSink,
 ) -> Result<Option<(ImportedData, Option<LabError>)>, LabError> {
@@ -289,12 +290,38 @@ async fn import_data(
         "copying {}",
         from.dir.display()
     )));
-    let dirs: Vec<PathBuf> = ensemble.nodes().iter().map(NodeSpec::data_dir).collect();
-    let copied = tokio::task::spawn_blocking(move || from.find()?.copy_to(&dirs));
-    copied
+    let dirs: Vec<PathBuf> = lab
+        .ensemble
+        .nodes()
+        .iter()
+        .map(NodeSpec::data_dir)
+        .collect();
+    let lists_znodes = request.compares_import;
+    let copied = tokio::task::spawn_blocking(move || from.find()?.copy_to(&dirs, lists_znodes));
+    let imported = copied
         .await
-        .doing(|| "copying the data failed".to_owned())?
-        .map(Some)
+        .doing(|| "copying the data failed".to_owned())??;
+
+    if let Some(znodes) = imported.znodes.map(Arc::new) {
+        let writes = ClientWrites::follow(Arc::clone(&znodes), lab.ensemble.spec.data_dir.clone());
+        let writes = writes.doing(|| "cannot start a thread".to_owned())?;
+        lab.import.get_or_init(|| (znodes, writes));
+    }
+    Ok(Some((imported.data, imported.defect)))
+}
+
+/// Compares the imported znodes with those of the running servers.
+pub(super) async fn compare_import(lab: &Lab, progress: &ProgressSink) -> ImportComparison {
+    let Some((znodes, writes)) = lab.import.get() else {
+        let errors = vec!["zklab cannot load the imported files".to_owned()];
+        return ImportComparison {
+            errors,
+            ..ImportComparison::default()
+        };
+    };
+
+    let report = |percent| progress.send(ProgressMessage::Doing(format!("{percent} %")));
+    znodes.compare(&lab.ensemble, writes, report).await
 }
 
 /// Waits for `condition`. Fails on timeout, or as soon as a server exits.

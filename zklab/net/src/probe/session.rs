@@ -323,11 +323,14 @@ impl Session {
     ) -> Result<Vec<(ReplyHeader, Vec<u8>)>, SessionError> {
         let mut requests = Vec::new();
         for path in paths {
-            let body = PathWatchRequest {
-                path: path.clone(),
-                watch: false,
+            let body = |out: &mut Writer<'_>| {
+                out.string(path);
+                // Only `getACL` cannot set a watch.
+                if op != OpCode::GetAcl {
+                    out.bool(false);
+                }
             };
-            requests.extend_from_slice(&request(Xid(self.next_xid), op, |out| body.encode(out)));
+            requests.extend_from_slice(&request(Xid(self.next_xid), op, body));
             self.next_xid += 1;
         }
 

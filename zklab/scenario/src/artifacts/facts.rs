@@ -15,6 +15,7 @@ use zklab_ensemble::fault::takeover::Takeover;
 use zklab_ensemble::load::LoadSummary;
 use zklab_ensemble::load::session_log::SessionLog;
 use zklab_ensemble::node::EffectiveConfig;
+use zklab_ensemble::observe::imported_znodes::ImportComparison;
 use zklab_ensemble::observe::stall::LostTime;
 use zklab_ensemble::observe::txn_trace::ServerProgress;
 use zklab_ensemble::supervisor::lab_facts::LabFacts;
@@ -106,6 +107,9 @@ pub(crate) struct RunSetup {
     pub(crate) has_step_commands: bool,
     /// Whether the run was one of `zklab test`.
     pub(crate) has_test_command: bool,
+    /// Whether the case started its lab from imported data.
+    #[serde(default)]
+    pub(crate) has_imported_data: bool,
 }
 
 /// Reason why a run has no writers.
@@ -283,6 +287,9 @@ pub(crate) enum ProbeResponse {
 pub(crate) struct DataFacts {
     /// The first difference between the data trees.
     pub(crate) different_trees: Option<TreeComparison>,
+    /// Result of comparing the imported znodes with those of the servers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) import: Option<ImportComparison>,
     /// Result of comparing the transaction logs.
     pub(crate) logs: Option<CheckResult>,
     /// Each zkd server's first report that its data is not intact.

@@ -611,6 +611,7 @@ impl Executor {
             let t_us = self.lab.timeline_now_us();
             match self.send(&parsed).await {
                 Ok(summary) => {
+                    self.note_upgrade(&parsed.request, true).await;
                     let mut records = self.records();
                     records.step_faults.push(StepFaults {
                         injected: summary.injected.clone(),
@@ -646,12 +647,16 @@ impl Executor {
                     };
                     return (line, effect);
                 }
-                Err(failure) if !is_transient(&failure) => {
-                    self.records().facts.steps.rejected.push(step.id.clone());
+                Err(failure) if is_transient(&failure) && self.may_retry(step, first_us).await => {
+                    sleep(RETRY_INTERVAL).await;
+                }
+                Err(failure) => {
+                    if failure.exit == Exit::Usage {
+                        self.records().facts.steps.rejected.push(step.id.clone());
+                    }
+                    self.note_upgrade(&parsed.request, false).await;
                     return self.record_failure(step, failure.cause);
                 }
-                Err(_) if self.may_retry(step, first_us).await => sleep(RETRY_INTERVAL).await,
-                Err(failure) => return self.record_failure(step, failure.cause),
             }
         }
     }

@@ -26,6 +26,7 @@ pub mod program;
 pub mod progress;
 mod reconnects;
 mod recording;
+mod rehearsal;
 mod relay;
 mod resource_exhaustion;
 mod round;
@@ -241,6 +242,7 @@ fn run_within(
     full_disks::configure(case, &mut request);
     // The elections for `lab.leader` must not disturb the applications.
     request.defers_apps = case.plan.setup.leader.is_some();
+    request.compares_import = true;
     round.apply(&mut record, &mut request);
 
     let lab = match &case.on {
@@ -588,6 +590,7 @@ async fn execute(
             options.service.verify(&executor).await;
         }
         let load = stop_load_and_compare_trees(&executor, load, &mut convergence).await;
+        executor.compare_import().await;
         executor.verify_semantics(&convergence).await;
         executor.record_end(convergence, load);
     };

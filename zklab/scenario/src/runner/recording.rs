@@ -42,7 +42,7 @@ pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
 
     let canaries = plan.canaries.as_ref();
     let setup = RunSetup {
-        place,
+        place: place.clone(),
         nodes: lab.nodes.clone(),
         tick_us: plan.tick_us,
         selects_apache: case.servers.has_apache(),
@@ -61,6 +61,7 @@ pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
         has_applications: !plan.setup.apps.is_empty(),
         has_step_commands: plan.steps.iter().any(|step| step.exec_command().is_some()),
         has_test_command: case.subject.is_some(),
+        has_imported_data: plan.setup.from.is_some() && place == LabPlace::Own,
     };
     RunFacts {
         v: 1,

@@ -5,6 +5,7 @@ pub(crate) const LOGS: &str = "logs";
 pub(crate) const ERRORS: &str = "errors";
 pub(crate) const REPAIRS: &str = "repairs";
 pub(crate) const AVAILABILITY: &str = "availability";
+pub(crate) const IMPORTED_DATA: &str = "imported-data";
 
 /// Rank of a check that has no row, such as one of a later release.
 pub(crate) const DEFAULT_RANK: u8 = 2;
@@ -188,6 +189,17 @@ const CHECKS: &[Check] = &[
         guarantee: "Servers without a fault respond, and keep and end sessions, within the times \
             that their configuration allows.",
         cause: "an election did not end, or a server hung.",
+    },
+    Check {
+        name: IMPORTED_DATA,
+        former_names: &[],
+        has_key: false,
+        rank: 3,
+        title: "imported znodes stay as they were",
+        violation_headline: "imported znodes were lost or changed",
+        guarantee: "Every server keeps the data and the ACL of each imported persistent znode, \
+                    unless a client changes them.",
+        cause: "a server loaded the files incompletely, or every copy of the data was wiped.",
     },
     Check {
         name: "split-brain",

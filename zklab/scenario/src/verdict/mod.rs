@@ -13,6 +13,7 @@ pub(crate) mod exits;
 mod figures;
 mod findings;
 mod health;
+mod imported_data;
 mod integrity;
 mod leadership;
 mod limits;
@@ -126,6 +127,7 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
         ..Findings::default()
     };
     consistency::check(run, &limits.check, &mut findings);
+    imported_data::check(facts, &mut findings);
     add_remarks(run, &mut findings);
 
     // The checks have already reported a missing history.

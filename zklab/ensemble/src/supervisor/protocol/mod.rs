@@ -60,6 +60,8 @@ pub enum Request {
     Info,
     /// Return when a server last made progress in loading its data, on the monotonic clock.
     LastLoading,
+    /// Compare the imported znodes with those of the running servers.
+    CompareImport,
     /// Return the lab's options and its actions so far.
     Commands,
     /// Intercept the servers' disk calls from now on. Returns whether that restarted them.
@@ -200,6 +202,9 @@ pub struct UpRequest {
     /// Start the servers with a copy of this data.
     #[serde(default)]
     pub from: Option<ImportSource>,
+    /// Prepare for [`Request::CompareImport`].
+    #[serde(default)]
+    pub compares_import: bool,
     /// Applications to run in the lab.
     #[serde(default)]
     pub apps: Vec<AppRequest>,
@@ -243,6 +248,7 @@ impl UpRequest {
             profile: None,
             settings: Settings::default(),
             from: None,
+            compares_import: false,
             apps: Vec::new(),
             defers_apps: false,
             restart_apps_ms: None,
