@@ -23,6 +23,7 @@ use zklab_ensemble::node::process::ExitReason;
 use zklab_ensemble::supervisor::protocol::LabInfo;
 
 use super::user_command::describe_timeout;
+use crate::artifacts::file_name::to_file_name;
 pub use crate::artifacts::output::tail;
 use crate::artifacts::record::ProgramResult;
 use crate::spec::private;
@@ -144,7 +145,7 @@ impl ProgramRunner {
 
     /// Returns the file that receives the output of a step.
     pub(crate) fn log_file(&self, id: &str) -> PathBuf {
-        self.run_dir.join(format!("{}.log", id.replace('/', "_")))
+        self.run_dir.join(format!("{}.log", to_file_name(id)))
     }
 
     fn spawn_shell(&self, text: &str, log: &Path) -> std::io::Result<Child> {

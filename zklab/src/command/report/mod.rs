@@ -158,7 +158,7 @@ fn write_junit(context: &Context, name: &Path, listing: &CaseListing) -> Result<
         cases.push(entry(case, case.read()?, report.as_deref()));
     }
 
-    run::write(name, &junit(&cases))?;
+    run::write(name, &junit(&cases, &listing.notes))?;
     let name = name.display().to_string();
     context
         .out

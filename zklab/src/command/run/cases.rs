@@ -10,6 +10,7 @@ use std::sync::Arc;
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_net::links::NetKind;
+use zklab_scenario::artifacts::file_name::to_file_name;
 use zklab_scenario::artifacts::planned::{PlannedScenario, PlannedServer};
 use zklab_scenario::runner::kubernetes::ClusterTarget;
 use zklab_scenario::{Case, CaseProgress, ExistingLab, Plan, Scenario, ServerSelection};
@@ -79,7 +80,7 @@ impl CaseGenerator {
                     .map_or(stall_us, |target| target.adapt_stall_limit(stall_us)),
                 earlier_same_name_count: scenarios[..index]
                     .iter()
-                    .filter(|other| other.stem == scenario.stem)
+                    .filter(|other| to_file_name(&other.stem) == to_file_name(&scenario.stem))
                     .count(),
             })
         };
@@ -230,7 +231,7 @@ impl CaseGenerator {
     /// Returns a name that no other case has for the plan on the server with this index.
     fn dir_name(&self, plan: &Plan, server: usize) -> String {
         let word = portable_name(&self.servers[server].word);
-        let mut name = format!("{}-{}", plan.stem, plan.seed);
+        let mut name = format!("{}-{}", to_file_name(&plan.stem), plan.seed);
         if self.servers.len() > 1 {
             name = format!("{name}-{word}");
         }

@@ -20,6 +20,7 @@ use zklab_ensemble::supervisor::client;
 use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::availability::Availability;
+use zklab_scenario::artifacts::file_name::to_file_name;
 use zklab_scenario::artifacts::record::Summary;
 use zklab_scenario::runner::kubernetes::ClusterTarget;
 use zklab_scenario::spec::discover::ScenarioSelection;
@@ -31,7 +32,7 @@ pub(super) use self::recorder::run_queue;
 pub(super) use self::result_log::ResultLog;
 use super::queue::{CaseQueue, QueuedCase};
 use super::results_dir::{ResultsDir, resolve_last_link};
-use super::{Context, target_lab};
+use super::{Context, interrupt, target_lab};
 use crate::cli::run::{InconclusiveAs, KeepPolicy, RunArgs};
 use crate::report::run as page;
 use crate::report::terminal::availability::AvailabilityTable;
@@ -240,6 +241,15 @@ fn run_and_report_cases(
         }
     })?;
 
+    let has_stopped = interrupt::is_requested() || (options.fail_fast && log.summary.failed > 0);
+    if options.inconclusive_as == Some(InconclusiveAs::Fail) && !has_stopped {
+        for file in log.fail_unstarted_scenarios() {
+            context
+                .out
+                .line(&format!("NOT STARTED  {file}: the time budget ended first"));
+        }
+    }
+
     let saved = log.finish();
     let pages = options.html.as_deref().unwrap_or(home);
     let rendered = write_comparisons(context, comparable, pages).and_then(|compared| {
@@ -439,7 +449,7 @@ fn write_comparisons(
         }
 
         let seed = HexSeed(seed);
-        let name = dir.join(format!("{stem}-{seed}.html"));
+        let name = dir.join(format!("{}-{seed}.html", to_file_name(&stem)));
         page::write(&name, &page::compare(&folders))?;
         // Cases with canaries are compared in one table at the end.
         if (folders.iter()).all(|run| Availability::read(&run.dir).is_none()) {

@@ -17,7 +17,7 @@ use super::RunOptions;
 use super::staged_file::StagedFile;
 use crate::cli::run::InconclusiveAs;
 use crate::command::interrupt;
-use crate::report::run::{self as page, CaseEntry, SUMMARY_FILE};
+use crate::report::run::{self as page, CaseEntry, InconclusiveMapping, SUMMARY_FILE};
 
 /// Minimum time between two saves for each full hundred of results, in microseconds. A save rewrites
 /// all results, and must not take a long run's time.
@@ -127,6 +127,37 @@ impl ResultLog {
         }
     }
 
+    /// Fails the first case of each scenario that has not started, and returns their files. A strict
+    /// job must not pass without them.
+    pub(super) fn fail_unstarted_scenarios(&mut self) -> Vec<String> {
+        let planned = self.summary.planned.iter().enumerate();
+        let first_cases = planned
+            .filter(|(_, planned)| planned.started == 0)
+            .filter_map(|(index, planned)| {
+                Some((index, planned.not_started_runs().into_iter().next()?))
+            });
+
+        let mut files = Vec::new();
+        for (index, first_case) in Vec::from_iter(first_cases) {
+            let run = RunRecord {
+                verdict: Verdict::Inconclusive,
+                message: "the scenario never started, because the time budget ended".to_owned(),
+                not_started: 0,
+                ..first_case
+            };
+            let entry = CaseEntry {
+                run: run.clone(),
+                inconclusive_as: InconclusiveMapping::Failed,
+                ..CaseEntry::default()
+            };
+
+            self.count_start(index);
+            self.add(&run, entry, None);
+            files.push(run.file);
+        }
+        files
+    }
+
     /// Deletes a run directory as soon as the summary has its result.
     pub(super) fn discard(&mut self, run_dir: &Path) {
         self.discarded.push(run_dir.to_owned());
@@ -162,11 +193,13 @@ impl ResultLog {
         self.save()?;
 
         match &self.junit {
-            Some(file) if StagedFile::is_stream(file) => {
-                page::write(file, &page::junit(&self.entries()))
-            }
+            Some(file) if StagedFile::is_stream(file) => page::write(file, &self.junit_text()),
             _ => Ok(()),
         }
+    }
+
+    fn junit_text(&self) -> String {
+        page::junit(&self.entries(), &self.summary.notes)
     }
 
     fn save(&mut self) -> Result<(), LabError> {
@@ -182,7 +215,7 @@ impl ResultLog {
         });
         let junit = self.junit.as_ref();
         let junit = junit.filter(|file| !StagedFile::is_stream(file));
-        let junit = junit.map(|file| StagedFile::write(file, page::junit(&self.entries())));
+        let junit = junit.map(|file| StagedFile::write(file, self.junit_text()));
 
         let summary_result = summary.map_or(Ok(()), |staged| staged?.replace());
         let junit_result = junit.map_or(Ok(()), |staged| staged?.replace());

@@ -229,8 +229,9 @@ fn host_stall_text(run: &RunRecord) -> String {
 
 /// Renders the runs as JUnit XML. Cases are sorted by suite and seed, and those with the same name
 /// are numbered, so names do not depend on the order in which parallel cases finish.
+/// Each case carries the command's `notes`, because CI systems show only the output of cases.
 #[must_use]
-pub fn junit(cases: &[CaseEntry]) -> String {
+pub fn junit(cases: &[CaseEntry], notes: &[String]) -> String {
     let mut all: Vec<&CaseEntry> = cases.iter().collect();
     all.sort_by_key(|&case| (case.suite(), case.run.seed.0, &case.run.server_word));
 
@@ -259,7 +260,7 @@ pub fn junit(cases: &[CaseEntry]) -> String {
             if *count > 1 {
                 name += &format!(" #{count}");
             }
-            write_case(&mut xml, case, &name);
+            write_case(&mut xml, case, &name, notes);
         }
         xml.close("testsuite");
     }
@@ -299,7 +300,7 @@ fn begin(xml: &mut Markup, tag: &str, name: &str, cases: &[&CaseEntry], started:
     xml.open(tag, &attributes).raw("\n");
 }
 
-fn write_case(xml: &mut Markup, case: &CaseEntry, name: &str) {
+fn write_case(xml: &mut Markup, case: &CaseEntry, name: &str, notes: &[String]) {
     let run = &case.run;
     let time = format!("{:.3}", run.ms / 1000.0);
     xml.open(
@@ -307,17 +308,21 @@ fn write_case(xml: &mut Markup, case: &CaseEntry, name: &str) {
         &[("name", &name), ("classname", &run.name), ("time", &time)],
     );
     xml.raw("\n");
-    let details = case.details().join("\n");
+
     let mut lines = case.details();
     let properties = case.properties().into_iter();
     lines.extend(properties.map(|(name, value)| format!("{name}: {value}")));
+    lines.extend(notes.iter().map(|note| format!("note: {note}")));
+
     match case.failure() {
         None => {}
         Some(("skipped", _, message)) => {
             xml.self_closing("skipped", &[("message", &message)]);
         }
         Some((element, kind, message)) => {
-            xml.element(element, &[("type", &kind), ("message", &message)], &details);
+            // GitLab drops the attributes.
+            let body = [vec![message.clone()], case.details()].concat().join("\n");
+            xml.element(element, &[("type", &kind), ("message", &message)], &body);
         }
     }
     xml.element("system-out", &[], lines.join("\n"));
@@ -375,7 +380,7 @@ mod tests {
 
     #[test]
     fn xml_has_what_ci_systems_require() {
-        let xml = junit(&cases());
+        let xml = junit(&cases(), &[]);
         let name = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/report/junit.xml");
         zkd_proto::golden::assert_golden(name, &xml);
         // Requirements of GitLab, Jenkins and GitHub actions beyond well-formed XML.
@@ -404,7 +409,7 @@ mod tests {
             cases
                 .iter_mut()
                 .for_each(|case| case.inconclusive_as = mapping);
-            let xml = junit(&cases);
+            let xml = junit(&cases, &[]);
             (
                 xml.matches("<failure ").count(),
                 xml.matches("<skipped ").count(),
@@ -417,7 +422,7 @@ mod tests {
 
     #[test]
     fn empty_report_is_valid() {
-        let xml = junit(&[]);
+        let xml = junit(&[], &[]);
         assert!(xml.contains("<testsuites name=\"zklab\" tests=\"0\""));
         assert!(xml.ends_with("</testsuites>\n"));
     }
@@ -436,7 +441,7 @@ mod tests {
     #[test]
     fn names_are_unique_and_independent_of_seeds_versions_and_order() {
         let names = |cases: &[CaseEntry]| -> Vec<String> {
-            let xml = junit(cases);
+            let xml = junit(cases, &[]);
             let tags = xml.split("<testcase name=\"").skip(1);
             tags.map(|tag| tag.split('"').next().unwrap().to_owned())
                 .collect()
@@ -457,10 +462,27 @@ mod tests {
         let mut compared = cases();
         compared[1].run.server_word = "apache:3.8.4".to_owned();
         compared[2].run.server_word = "apache:3.9.4".to_owned();
-        let xml = junit(&compared);
+        let xml = junit(&compared, &[]);
         for version in ["3.8.4", "3.9.4"] {
             let name = format!("name=\"swarm on apache (apache:{version})\"");
             assert!(xml.contains(&name), "{xml}");
         }
+    }
+
+    #[test]
+    fn body_has_the_reason_and_output_has_the_notes() {
+        let run = RunRecord {
+            verdict: Verdict::Environment,
+            message: "n1 exited".to_owned(),
+            ..RunRecord::default()
+        };
+        let case = CaseEntry {
+            run,
+            ..CaseEntry::default()
+        };
+
+        let xml = junit(&[case], &["2 files were left out".to_owned()]);
+        assert!(xml.contains(">n1 exited</error>"), "{xml}");
+        assert!(xml.contains("note: 2 files were left out"), "{xml}");
     }
 }

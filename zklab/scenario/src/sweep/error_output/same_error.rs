@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::{UsualOutput, any_of, chains, final_errors, is_failed_assertion, without_numbers};
+use crate::artifacts::file_name::to_file_name;
 use crate::artifacts::output::read_end;
 use crate::artifacts::record::ProgramResult;
 use crate::spec::expect::APPLICATION_PREFIX;
@@ -84,7 +85,7 @@ impl ProgramResult {
 
         let log = match self.step.strip_prefix(APPLICATION_PREFIX) {
             Some(name) => format!("apps/{name}.log"),
-            None => format!("{}.log", self.step.replace('/', "_")),
+            None => format!("{}.log", to_file_name(&self.step)),
         };
         // A step that ran again has replaced its file.
         let tail = self.tail.join("\n");
