@@ -18,20 +18,48 @@ use crate::report::account::{AccountRow, FailureAccount, RowStyle, screen_rows};
 use crate::report::capitalize;
 use crate::report::takeover::describe_outcome;
 
-/// Escapes text so that it cannot end a table cell or start an HTML tag.
+/// Escapes text so that Markdown shows it as it is, in a table cell, a list item or a paragraph.
 pub(super) fn cell(text: &str) -> String {
-    let text = text.replace('\\', "\\\\").replace('|', "\\|");
-    let text = text.replace('<', "&lt;");
-    text.replace(['\n', '\r'], " ")
+    let text = text.trim_start().replace(['\n', '\r'], " ");
+    let number_end = text.find(|character: char| !character.is_ascii_digit());
+
+    let mut escaped = String::new();
+    for (index, character) in text.char_indices() {
+        let before = &text[..index];
+        let after = &text[index + character.len_utf8()..];
+        let is_markup = match character {
+            '\\' | '`' | '*' | '[' | ']' | '~' | '|' | '&' | '$' => true,
+            '_' => {
+                !(before.ends_with(char::is_alphanumeric)
+                    && after.starts_with(char::is_alphanumeric))
+            }
+            '#' => before.is_empty() || before.ends_with(' '),
+            '>' | '-' => before.is_empty(),
+            '+' => before.is_empty() && after.starts_with(' '),
+            '.' | ')' => index > 0 && number_end == Some(index) && after.starts_with(' '),
+            _ => false,
+        };
+
+        match character {
+            '<' => escaped += "&lt;",
+            _ if is_markup => escaped.extend(['\\', character]),
+            _ => escaped.push(character),
+        }
+    }
+    escaped
 }
 
 /// Formats text as inline code.
 pub(super) fn code(text: &str) -> String {
-    if text.contains('`') {
-        format!("`` {text} ``")
-    } else {
-        format!("`{text}`")
-    }
+    let text = text.replace(['\n', '\r'], " ");
+    let fence = "`".repeat(longest_backtick_run(&text) + 1);
+    let padding = if text.contains('`') { " " } else { "" };
+    format!("{fence}{padding}{text}{padding}{fence}")
+}
+
+fn longest_backtick_run(text: &str) -> usize {
+    let runs = text.split(|character| character != '`');
+    runs.map(str::len).max().unwrap_or(0)
 }
 
 /// Renders a table of the runs, followed by the details of each run that did not pass.
@@ -136,7 +164,10 @@ fn running_lab(lab: &RunData, style: RowStyle) -> String {
     let run = &lab.run;
     let mut text = format!(
         "**{}**, {}, network {}: {}\n\n",
-        run.name, run.server, run.net, run.message
+        cell(&run.name),
+        cell(&run.server),
+        run.net,
+        cell(&run.message)
     );
     text.extend((run.account.as_ref()).map(|account| account_text(account, style)));
 
@@ -209,7 +240,7 @@ fn failure_details(run_dir: &RunData) -> String {
     }
     text.push_str(&format!("{}\n\n", cell(&run.message)));
     if let Some(failure) = FailureAccount::of(run) {
-        text += &format!("{}.\n\n", capitalize(&failure.intro));
+        text += &format!("{}.\n\n", cell(&capitalize(&failure.intro)));
         if !failure.rows.is_empty() {
             text += &format!("{}\n", list(&failure.rows));
         }
@@ -264,9 +295,8 @@ fn last_output(program: &ProgramResult) -> String {
     }
 
     let output = program.tail.join("\n");
-    let backticks = output.split(|character| character != '`').map(str::len);
-    let fence = "`".repeat(backticks.max().unwrap_or(0).max(2) + 1);
-    let command = code(&program.command.replace(['\n', '\r'], " "));
+    let fence = "`".repeat(longest_backtick_run(&output).max(2) + 1);
+    let command = code(&program.command);
     format!("\nLast output of {command}:\n\n{fence}text\n{output}\n{fence}\n")
 }
 
@@ -294,4 +324,29 @@ pub fn comparison_markdown(runs: &[RunData]) -> String {
         ));
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_stays_text() {
+        for (text, escaped) in [
+            ("/a/*/b/*", r"/a/\*/b/\*"),
+            ("__init__ [a](b)", r"\_\_init\_\_ \[a\](b)"),
+            (
+                "~a~ `b` &lt; <c> $d$ |",
+                r"\~a\~ \`b\` \&lt; &lt;c> \$d\$ \|",
+            ),
+            ("# a\nb #", r"\# a b \#"),
+            ("- a", r"\- a"),
+            ("12. a", r"12\. a"),
+            ("no_writes_max 1.5 s - 2. x", "no_writes_max 1.5 s - 2. x"),
+        ] {
+            assert_eq!(cell(text), escaped);
+        }
+
+        assert_eq!(code("a``b\nc"), "``` a``b c ```");
+    }
 }
