@@ -511,7 +511,7 @@ impl RunRecord {
             .collect()
     }
 
-    /// Returns the case's label: the scenario's file stem and the seed, such as
+    /// Returns the case's label: the scenario's subdirectory, its file stem and the seed, such as
     /// `leader-kill-loop/8f21c0`.
     #[must_use]
     pub fn label(&self) -> String {
@@ -521,7 +521,17 @@ impl RunRecord {
             || self.name.clone(),
             |stem| stem.to_string_lossy().into_owned(),
         );
-        format!("{stem}{variant}/{}", self.seed)
+        format!("{}{stem}{variant}/{}", self.subdirectory(file), self.seed)
+    }
+
+    /// Returns the directories of `file` with which the scenario's name starts, each with its slash.
+    fn subdirectory<'a>(&self, file: &'a str) -> &'a str {
+        let dirs = &file[..file.rfind('/').map_or(0, |slash| slash + 1)];
+        let starts = dirs.match_indices('/').map(|(slash, _)| slash + 1);
+        let mut suffixes = std::iter::once(0).chain(starts).map(|start| &dirs[start..]);
+        suffixes
+            .find(|suffix| self.name.starts_with(suffix))
+            .unwrap_or_default()
     }
 }
 
@@ -618,5 +628,26 @@ impl Summary {
         // With `--inconclusive-as fail`, both kinds count as failed.
         let unsupported = unsupported.count().min(self.skipped);
         (unsupported, self.skipped - unsupported)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn label_has_the_subdirectory() {
+        let label = |file: &str, name: &str| {
+            let run = RunRecord {
+                file: file.to_owned(),
+                name: name.to_owned(),
+                ..RunRecord::default()
+            };
+            run.label().replace(&run.seed.to_string(), "SEED")
+        };
+
+        assert_eq!(label("s/a/b/kill.toml", "a/b/kill"), "a/b/kill/SEED");
+        assert_eq!(label("s/kill.toml", "kill"), "kill/SEED");
+        assert_eq!(label("kill.toml", "a/b"), "kill/SEED");
     }
 }
