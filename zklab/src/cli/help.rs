@@ -1,4 +1,4 @@
-//! Layout of `zklab --help`, which groups the commands by task.
+//! Layout of `zklab --help`, which groups the commands by task, and of the short help.
 
 use std::fmt::Write;
 
@@ -7,6 +7,23 @@ use clap::builder::styling::Style;
 use clap::{Command, CommandFactory};
 
 use super::Cli;
+
+/// The commands of the short help.
+const MAIN_COMMANDS: [&str; 13] = [
+    "demo",
+    "up",
+    "status",
+    "kill-leader",
+    "watch",
+    "heal",
+    "cli",
+    "env",
+    "down",
+    "test",
+    "run",
+    "report",
+    "doctor",
+];
 
 /// Headings and their commands. Commands that are in no group are listed last.
 const GROUPS: [(&str, &[&str]); 8] = [
@@ -63,6 +80,62 @@ const GROUPS: [(&str, &[&str]); 8] = [
         &["bench", "doctor", "completions", "help"],
     ),
 ];
+
+/// Template of `zklab run -h`.
+const SHORT_RUN_HELP: &str = "\
+{about-with-newline}
+{usage-heading} {usage}
+
+A scenario is a file, a directory, a name from `zklab scenario ls`, or `all`.
+
+  --seed <SEED>           First seed (default: random)
+  --count <N>             Number of seeds per scenario
+  --jobs <N>              Number of cases to run in parallel
+  --nodes <N>             Number of voting servers
+  --server <SERVER>       A zkd binary, `apache`, `apache:VERSION` or `mixed`
+  --from <ZOO_CFG>        Copy an ensemble's settings, size and data
+  --set <KEY=VALUE>       Add a setting to every server's zoo.cfg
+  --app <NAME=COMMAND>    Run your application in the lab
+  --junit <FILE>          Write the results as JUnit XML
+  --inconclusive-as fail  Fail unless every scenario ran and passed
+  --dry-run               Print the schedule without running it
+
+  zklab run leader-kill-loop
+  zklab run scenarios@all --retries 3 --inconclusive-as fail
+
+`zklab run --help` lists all options.";
+
+/// Replaces the help with one that fits on a screen, if these words ask for the short help.
+pub(super) fn shorten_help(root: Command, words: &[&str]) -> Command {
+    match words {
+        [] | ["-h", ..] => {
+            let template = short_template(&root);
+            root.help_template(template)
+        }
+        ["run", rest @ ..] if rest.contains(&"-h") && !rest.contains(&"--help") => {
+            root.mut_subcommand("run", |run| run.help_template(SHORT_RUN_HELP))
+        }
+        _ => root,
+    }
+}
+
+/// Describes the commands that a new user needs, and only names those for faults.
+fn short_template(root: &Command) -> String {
+    let styles = Styles::styled();
+    let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n\n");
+
+    let commands = MAIN_COMMANDS
+        .iter()
+        .filter_map(|name| root.find_subcommand(name));
+    for command in commands {
+        let name = styled(styles.get_literal(), &format!("{:11}", command.get_name()));
+        let about = command.get_about().map(ToString::to_string);
+        let _ = writeln!(text, "  {name}  {}", about.unwrap_or_default());
+    }
+
+    text + "\nFaults: kill, restart, pause, isolate, partition, link, disk, clock, expire\n\n\
+            `zklab --help` lists all commands, and `zklab COMMAND -h` explains one."
+}
 
 /// Returns the command-line definition with the grouped help template.
 #[must_use]
@@ -146,6 +219,35 @@ mod tests {
         }
         for line in help.lines() {
             assert!(line.chars().count() <= 80, "{line:?}");
+        }
+    }
+
+    #[test]
+    fn short_help_fits_on_one_screen() {
+        for words in [&[][..], &["-h"], &["run", "-h"]] {
+            let root = shorten_help(command_with_grouped_help().term_width(80), words);
+            let help = root.try_get_matches_from([&["zklab"], words].concat());
+            let help = help.unwrap_err().to_string();
+
+            assert!(help.lines().count() < 24, "{help}");
+            assert!(help.contains("--help` lists all"), "{help}");
+        }
+    }
+
+    #[test]
+    fn short_help_names_only_what_exists() {
+        let root = command_with_grouped_help();
+        for name in MAIN_COMMANDS {
+            assert!(root.find_subcommand(name).is_some(), "{name}");
+        }
+
+        let run = root.find_subcommand("run").unwrap();
+        let words = SHORT_RUN_HELP.split_whitespace();
+        for name in words.filter_map(|word| word.strip_prefix("--")) {
+            let exists = run
+                .get_arguments()
+                .any(|option| option.get_long() == Some(name));
+            assert!(exists || name == "help`", "{name}");
         }
     }
 }

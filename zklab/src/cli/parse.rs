@@ -7,7 +7,7 @@ use clap::{Command, FromArgMatches};
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::syntax::{options_of, to_command};
 
-use super::{Cli, command_with_grouped_help, guide};
+use super::{Cli, command_with_grouped_help, guide, help};
 
 /// Parsed command line.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(crate) fn parse(
     args: &[OsString],
     has_app: impl Fn(&str, &str) -> bool,
 ) -> Result<Invocation, ParseError> {
-    let mut root = command_with_grouped_help();
+    let root = command_with_grouped_help();
     let texts = Vec::from_iter(args.iter().map(|arg| arg.to_string_lossy()));
     let (mut globals, mut words) = split_global_options(&root, texts.iter().map(|text| &**text));
     if let ["help", verb] = words[..]
@@ -45,6 +45,7 @@ pub(crate) fn parse(
         words = vec![verb, "--help"];
     }
 
+    let mut root = help::shorten_help(root, &words);
     let action = words.first().filter(|verb| options_of(verb).is_some());
     let mut parsed = root.try_get_matches_from_mut(args);
     let is_literal = words.contains(&"--") || args.iter().any(|arg| arg.to_str().is_none());
