@@ -13,6 +13,7 @@ use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{DownReport, LabInfo, Request};
 use zklab_net::probe::readiness;
 use zklab_scenario::runner::program::variables;
+use zklab_scenario::runner::shell_path;
 
 use super::{Context, hangup};
 use crate::cli::{DownArgs, EnvArgs, StatusArgs};
@@ -162,10 +163,15 @@ pub(super) fn env(context: &Context, args: &EnvArgs) -> Result<Exit, LabError> {
         "supervisor_pid": info.supervisor_pid,
         "nodes": info.nodes,
     });
-    let export = if args.github { "" } else { "export " };
+
     let common = variables(&info).map(|(name, set)| (name.to_owned(), set));
     for (name, set) in common.into_iter().chain(info.address_variables()) {
-        context.out.line(&format!("{export}{name}={set}"));
+        let line = if args.github {
+            format!("{name}={set}")
+        } else {
+            format!("export {name}={}", shell_path(&set))
+        };
+        context.out.line(&line);
         value[name] = set.into();
     }
     context.out.json(&value);
