@@ -4,6 +4,8 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use zkd_proto::prng::Prng;
+
 use crate::fixture::LabFixture;
 
 const PASSWORD: &str = "store-pw-4711";
@@ -143,6 +145,118 @@ fn run_keeps_secrets_and_imported_data_in_its_private_directory_and_can_be_repla
     assert!(lab.expect(7, &replay).contains("exit code 9"));
     fs::remove_dir_all(private).unwrap();
     assert!(lab.expect(2, &replay).contains("is not published"));
+}
+
+/// Makes up names that say nothing about their values, and values that can be found again.
+struct MarkedSecrets {
+    random: Prng,
+    values: Vec<String>,
+}
+
+impl MarkedSecrets {
+    fn word(&mut self) -> String {
+        let letters = (0..6).map(|_| char::from(b'a' + self.random.below(26) as u8));
+        letters.collect()
+    }
+
+    fn value(&mut self) -> String {
+        let value = format!("marked{}", self.word());
+        self.values.push(value.clone());
+        value
+    }
+
+    fn pair(&mut self) -> String {
+        let name = self.word();
+        let value = self.value();
+        match self.random.below(2) {
+            0 => format!("{name}={value}"),
+            _ => format!("{name}=db://user:{value}@127.0.0.1/x"),
+        }
+    }
+}
+
+#[test]
+fn no_secret_is_published_whatever_its_name() {
+    for seed in 0..2 {
+        let lab = LabFixture::new();
+        let mut secrets = MarkedSecrets {
+            random: Prng::new(seed),
+            values: Vec::new(),
+        };
+        let config = format!("clientPort=2181\ntickTime=200\n{}\n", secrets.pair());
+        let script = format!(
+            "export {}\nSERVER_JVMFLAGS=-D{}\n",
+            secrets.pair(),
+            secrets.pair()
+        );
+        for (name, text) in [
+            ("zoo.cfg", &*config),
+            ("java.env", &*script),
+            ("x.toml", "step = [{ exec = 'false' }]"),
+        ] {
+            fs::write(lab.dir().join(name), text).unwrap();
+        }
+
+        let options = format!(
+            "--from zoo.cfg --set {} --env {} --jvm=-D{}",
+            secrets.pair(),
+            secrets.pair(),
+            secrets.pair()
+        );
+        let app = format!("web=sh -c 'sleep 600' {}", secrets.value());
+        let run = format!("run x.toml --junit j.xml --html pages {options}");
+        let output = lab.command(&run).args(["--app", &app]).output().unwrap();
+        assert_eq!(output.status.code(), Some(7), "{output:?}");
+        let run_dir = lab.dir().join("runs/last").canonicalize().unwrap();
+
+        let mut published = vec![lab.expect(0, "report runs --md")];
+
+        let test = format!("test {options} -- false {}", secrets.value());
+        lab.command(&test).output().unwrap();
+        let files = ["runs", "pages"]
+            .map(|dir| files_below(&lab.dir().join(dir)))
+            .concat();
+        for file in files.iter().chain([&lab.dir().join("j.xml")]) {
+            if !file.to_string_lossy().contains("lab-files/private") {
+                let text = String::from_utf8_lossy(&fs::read(file).unwrap()).into_owned();
+                published.push(format!("{}: {text}", file.display()));
+            }
+        }
+        for value in &secrets.values {
+            let leak = published.iter().find(|text| text.contains(value));
+            assert_eq!(leak, None, "seed {seed}: {value}");
+        }
+
+        fs::remove_dir_all(run_dir.join("lab-files/private")).unwrap();
+        lab.expect(0, &format!("report {} --md", run_dir.display()));
+        let error = lab.expect(2, &format!("replay {}", run_dir.display()));
+        assert!(
+            error.contains("--set") && error.contains("--env"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
+fn run_counts_the_imported_znodes_that_a_program_changed() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1 --data ./production");
+    for path in ["/a", "/b", "/c"] {
+        lab.expect(0, &format!("cli create {path} 1"));
+    }
+    lab.expect(0, "down");
+
+    let delete = format!("{} cli delete /b", env!("CARGO_BIN_EXE_zklab"));
+    fs::write(
+        lab.dir().join("x.toml"),
+        format!("step = [{{ exec = '{delete}' }}]"),
+    )
+    .unwrap();
+    let output = lab.expect(0, "run x.toml -n1 --from production/n1/data");
+    assert!(
+        output.contains("unchanged on 1 server, 1 changed by your programs"),
+        "{output}"
+    );
 }
 
 #[test]

@@ -166,6 +166,20 @@ fn reports_agree_whenever_the_run_is_killed() {
 }
 
 #[test]
+fn strict_job_fails_if_a_scenario_never_started() {
+    let lab = LabFixture::new();
+    small_case(&lab, "all/a.toml", "");
+
+    let output = lab.expect(
+        3,
+        "run all --for-at-most 1ms --inconclusive-as fail --junit j.xml",
+    );
+    assert!(output.contains("NOT STARTED  all/a.toml"), "{output}");
+    assert_reports_agree(&lab, "runs", &lab.dir().join("j.xml"), 1);
+    assert_eq!(read_junit(&lab.dir().join("j.xml")).0, [0, 1, 0]);
+}
+
+#[test]
 fn reports_have_the_notes_and_the_last_output_of_a_failed_program() {
     let lab = LabFixture::new();
     lab.file(

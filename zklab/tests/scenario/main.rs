@@ -472,6 +472,18 @@ fn run_case(fixture: &LabFixture, lab: &str, lines: &str) -> (i32, String) {
 }
 
 #[test]
+fn last_fault_lasts_until_the_servers_have_reacted() {
+    let lines = "step = [{ do = 'pause leader' }]\nexpect = { epoch_bumps = '1..9' }";
+    assert_not_failed(&run_case(&LabFixture::new(), "", lines));
+}
+
+#[test]
+fn fault_that_is_healed_early_does_not_keep_the_case_running() {
+    let lines = "step = [{ do = 'pause n1', for = '1h' }, { at = '200ms', do = 'heal' }]";
+    assert_not_failed(&run_case(&LabFixture::new(), "", lines));
+}
+
+#[test]
 fn step_without_an_effect_is_inconclusive() {
     let lab = LabFixture::new();
     let (code, text) = run_case(
