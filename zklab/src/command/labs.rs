@@ -13,7 +13,7 @@ use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{DownReport, LabInfo, Request};
 use zklab_net::probe::readiness;
 use zklab_scenario::runner::program::variables;
-use zklab_scenario::runner::shell_path;
+use zklab_scenario::shell_join;
 
 use super::{Context, hangup};
 use crate::cli::{DownArgs, EnvArgs, StatusArgs};
@@ -169,7 +169,7 @@ pub(super) fn env(context: &Context, args: &EnvArgs) -> Result<Exit, LabError> {
         let line = if args.github {
             format!("{name}={set}")
         } else {
-            format!("export {name}={}", shell_path(&set))
+            format!("export {name}={}", shell_join(&[set.as_str().into()]))
         };
         context.out.line(&line);
         value[name] = set.into();

@@ -220,7 +220,10 @@ fn terminal_and_markdown_have_the_same_totals_with_every_mapping() {
         "step = [{ do = 'kill n1' }, { do = 'kill n1' }]",
     );
     for (mapping, code) in [("pass", 0), ("fail", 3)] {
-        let text = lab.expect(code, &format!("run a.toml --inconclusive-as {mapping}"));
+        let text = lab.expect(
+            code,
+            &format!("run a.toml --no-progress --inconclusive-as {mapping}"),
+        );
         let totals = format!("**{}**", text.lines().last().unwrap());
         assert_has_all(
             &lab.expect(0, "report runs/last --md"),
@@ -281,7 +284,8 @@ fn retries_end_and_never_repeat_a_failure_or_a_step_without_an_effect() {
 
         let text = lab.expect(code, "run a.toml --retries 1 --inconclusive-as fail");
         assert_eq!(text.matches("RETRY").count(), retries, "{text}");
-        assert_has_all(&text, &["host stall"]);
+        // A stall does not explain why a program failed.
+        assert_eq!(text.contains("host stall"), code != 7, "{text}");
         assert_eq!(
             text.contains("had no effect"),
             step.contains("kill"),

@@ -400,8 +400,7 @@ fn unsupported_scenarios_are_skipped_and_others_run() {
         "all/cut.toml",
         "name = \"cut\"\nstep = [{ do = \"isolate leader\" }]\n",
     );
-    let args =
-        "run all --net loopback --seed 1 --junit j.xml --for-at-most 10m --inconclusive-as pass";
+    let args = "run all --net loopback --seed 1 --junit j.xml --for-at-most 10m --inconclusive-as pass --no-progress";
     let args: Vec<&str> = args.split(' ').collect();
     let (code, text) = lab.run(&args);
     assert_eq!(code, 0, "{text}");
