@@ -105,9 +105,15 @@ impl Findings {
             return (Verdict::Died, text.clone());
         }
 
+        // A limit that the host or the setup explains is not why a program failed.
+        let is_excused = self.excuse.is_some() && !self.is_unrecovered;
+        let mut results = Vec::from_iter(self.missed());
+        results.sort_by_key(|result| is_excused && !result.is_about_program());
+
         // A failed user program fails the case even on an overloaded host. It is not blamed if the
         // ensemble that it depends on never recovered.
-        let mut missed = Vec::from_iter(self.missed().map(ExpectationResult::describe)).join("; ");
+        let mut missed =
+            Vec::from_iter(results.into_iter().map(ExpectationResult::describe)).join("; ");
         if self.missed().any(ExpectationResult::is_about_program) {
             if let Some(observed @ Excuse::Setup(_)) = &self.excuse {
                 missed += &format!(" (also observed: {observed})");
