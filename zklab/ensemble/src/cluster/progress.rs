@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use zklab_base::clock::now_us;
 use zklab_base::id::NodeId;
+use zklab_base::time_text::format_ms;
 
 use super::{Ensemble, ServerStart};
-use zklab_base::time_text::format_ms;
 use crate::node::descendants;
 use crate::node::process::ProcessHandle;
 

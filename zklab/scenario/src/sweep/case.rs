@@ -148,7 +148,10 @@ pub(super) fn run(template: &CaseTemplate, request: RunRequest) -> Result<CaseRu
         .enable_all()
         .build()
         .doing(|| "cannot start a case".to_owned())?;
-    let lab = Lab::up(template.case.lab_request(now_us())?, &template.case.progress)?;
+    let lab = Lab::up(
+        template.case.lab_request(now_us())?,
+        &template.case.progress,
+    )?;
     runtime.block_on(async {
         let run = run_on_lab(template, &lab, request).await;
         let stopped = lab.down().await;
