@@ -338,6 +338,10 @@ impl Ensemble {
             expected
         };
 
+        if let Some(links) = self.net.links() {
+            links.waits().on_clients_exited(network_slot(index));
+        }
+
         let kind = LabEventKind::AppEnded {
             app: app.request.name.clone(),
             code: how.code,

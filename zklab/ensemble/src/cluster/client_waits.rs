@@ -44,7 +44,7 @@ impl Ensemble {
             Some(links) => links.waits().enable(),
             None => self.record_unmeasured(
                 "the clients' waits were not measured: the loopback network does not carry their \
-                 connections",
+                 connections; `--net proxy` does",
             ),
         }
     }
@@ -69,6 +69,9 @@ impl Ensemble {
             if live.waits.hidden.insert(reason) {
                 self.record_unmeasured(match reason {
                     HiddenWaits::Tls => "the waits of clients that use TLS were not measured",
+                    HiddenWaits::FailedFirstHandshake => {
+                        "a client failed to open a session; its attempts were timed singly"
+                    }
                     HiddenWaits::MissedBytes => {
                         "the waits on an application's connection were not measured after too many \
                          of its packets arrived out of order"
@@ -85,6 +88,14 @@ impl Ensemble {
         waits.map(|wait| self.on_event_timeline(wait)).collect()
     }
 
+    /// Returns a note if a client may be waiting without a connection, or may have exited.
+    pub(super) fn lost_sessions_note(&self) -> Option<String> {
+        let note =
+            "a client has lost its connection; the rest of its wait is known when it returns";
+        let has_lost_sessions = self.net.links()?.waits().has_lost_sessions();
+        has_lost_sessions.then(|| note.to_owned())
+    }
+
     fn on_event_timeline(&self, wait: ClientWait) -> ClientWait {
         ClientWait {
             node: wait.node,
@@ -93,7 +104,8 @@ impl Ensemble {
         }
     }
 
-    fn record_unmeasured(&self, why: &str) {
+    /// Records why some waits are missing from the account.
+    pub(crate) fn record_unmeasured(&self, why: &str) {
         let why = why.to_owned();
         let kind = LabEventKind::WaitsUnmeasured { why };
         self.event_log.push(now_us(), None, EventSource::Lab, kind);

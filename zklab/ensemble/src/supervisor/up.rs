@@ -21,6 +21,7 @@ use zklab_base::id::NodeId;
 use zklab_net::links::{self, Network};
 use zklab_net::probe::four_letter;
 use zklab_net::probe::login::{Login, is_lockout};
+use zklab_net::probe::readiness::open_probe_session;
 use zklab_net::probe::session::{Session, SessionError};
 
 use super::lab_dir::{DataLocation, RuntimeDir};
@@ -383,7 +384,7 @@ async fn first_session(ensemble: &Ensemble) -> Result<(NodeId, Session), Session
         .serving_leader()
         .map_or(NodeId(1), |(leader, _)| leader);
     let timeout = ensemble.response_timeout();
-    let open = |node| Session::open(ensemble.net.client(node), timeout, None, timeout);
+    let open = |node| open_probe_session(ensemble.net.client(node), timeout, timeout);
 
     let error = match open(leader).await {
         Ok(session) => return Ok((leader, session)),

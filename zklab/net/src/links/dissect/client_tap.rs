@@ -48,7 +48,7 @@ impl ClientTap {
 
         let key = FlowKey::new(from, to, &segment);
         if segment.has(SYN) && !segment.has(ACK) {
-            return self.open(key, segment.seq, NodeId::from_index(to));
+            return self.open(key, segment.seq, from, NodeId::from_index(to));
         }
         let Some(connection) = self.connections.get_mut(&key) else {
             return;
@@ -57,7 +57,11 @@ impl ClientTap {
         let is_followed = feed(&mut connection.requests, &segment, frame, |bytes| {
             connection.metered.on_sent(bytes);
         });
-        self.finish(key, is_followed, segment.has(FIN) || segment.has(RST));
+        let has_ended = segment.has(FIN) || segment.has(RST);
+        if has_ended {
+            connection.metered.on_client_closed();
+        }
+        self.finish(key, is_followed, has_ended);
     }
 
     /// Inspects a frame that has crossed its link.
@@ -86,20 +90,19 @@ impl ClientTap {
         // A FIN that has overtaken data does not end the connection. The client's own one then does.
         let has_all =
             (responses.next_seq()).is_some_and(|next| seq_diff(next, segment.end_seq()) >= 0);
-        self.finish(
-            key,
-            is_followed,
-            segment.has(RST) || segment.has(FIN) && has_all,
-        );
+        if segment.has(FIN) && has_all {
+            connection.metered.on_server_closed();
+        }
+        self.finish(key, is_followed, segment.has(RST));
     }
 
-    fn open(&mut self, key: FlowKey, first_seq: u32, node: NodeId) {
+    fn open(&mut self, key: FlowKey, first_seq: u32, from: usize, node: NodeId) {
         let known = self.connections.get(&key);
         if known.is_some_and(|connection| connection.first_seq == first_seq) {
             return;
         }
 
-        if let Some(metered) = self.meter.open(node) {
+        if let Some(metered) = self.meter.open(from, node) {
             let connection = ClientConnection {
                 metered,
                 first_seq,

@@ -401,7 +401,7 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
 
     // The emulator measures the connections of the lab's applications.
     let server = route.server.as_ref().filter(|_| from.is_none());
-    let metered = server.and_then(|(node, waits)| waits.open(*node));
+    let metered = server.and_then(|(node, waits)| waits.open(HOST_CLIENTS_ENDPOINT, *node));
     let from = from.unwrap_or(HOST_CLIENTS_ENDPOINT);
 
     let mut status = route.status;
@@ -427,16 +427,22 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
         let is_stale = now.host_failure_count != host_failures || redirect_of(now) != redirected_to;
         now.state == ForwardState::Broken || (is_stale && now.state == ForwardState::Open)
     };
-    let report = |record: fn(&MeteredConnection, &[u8])| {
+    let report = |record: fn(&MeteredConnection, &[u8]), end: fn(&MeteredConnection)| {
         let metered = metered.as_ref();
         move |bytes: &[u8]| match metered {
-            Some(metered) if bytes.is_empty() => metered.close(),
+            Some(metered) if bytes.is_empty() => end(metered),
             Some(metered) => record(metered, bytes),
             None => {}
         }
     };
-    let on_sent = report(MeteredConnection::on_sent);
-    let on_received = report(MeteredConnection::on_received);
+    let on_sent = report(
+        MeteredConnection::on_sent,
+        MeteredConnection::on_client_closed,
+    );
+    let on_received = report(
+        MeteredConnection::on_received,
+        MeteredConnection::on_server_closed,
+    );
 
     let closed_cleanly = {
         let (from_client, to_client) = client.split();

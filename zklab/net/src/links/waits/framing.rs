@@ -2,14 +2,25 @@
 
 /// Size of a message's length field.
 const LENGTH_BYTES: usize = 4;
-/// Number of bytes that are kept after the length field. A handshake's session id ends there.
-const HEAD_BYTES: usize = 24;
+/// Number of bytes that are kept after the length field. A handshake's password ends there.
+const HEAD_BYTES: usize = 44;
 
 /// The start of a message.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct MessageHead([u8; LENGTH_BYTES + HEAD_BYTES]);
 
+impl Default for MessageHead {
+    fn default() -> Self {
+        Self([0; LENGTH_BYTES + HEAD_BYTES])
+    }
+}
+
 impl MessageHead {
+    /// Returns true if the message's body has these bytes at this offset.
+    pub(super) fn has_at(&self, offset: usize, bytes: &[u8]) -> bool {
+        self.0[LENGTH_BYTES + offset..].starts_with(bytes)
+    }
+
     fn length(&self) -> usize {
         u32::from_be_bytes(*self.0.first_chunk().expect("the head has a length")) as usize
     }

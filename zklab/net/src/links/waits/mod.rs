@@ -32,10 +32,14 @@ impl WaitMeter {
     }
 
     /// Starts to measure a new connection to a server, if the meter is enabled.
-    pub(super) fn open(self: &Arc<Self>, node: NodeId) -> Option<MeteredConnection> {
+    pub(super) fn open(
+        self: &Arc<Self>,
+        endpoint: usize,
+        node: NodeId,
+    ) -> Option<MeteredConnection> {
         let is_enabled = self.is_enabled.load(Ordering::Relaxed);
         is_enabled.then(|| MeteredConnection {
-            id: self.tracker().open(node, now_us()),
+            id: self.tracker().open(endpoint, node, now_us()),
             meter: Arc::clone(self),
         })
     }
@@ -50,6 +54,16 @@ impl WaitMeter {
         self.tracker().pending(now_us())
     }
 
+    /// Returns true if a session has lost its connection, and may or may not be waiting.
+    pub fn has_lost_sessions(&self) -> bool {
+        self.tracker().has_lost_sessions()
+    }
+
+    /// Ends the waits of the clients on an endpoint, because they have exited.
+    pub fn on_clients_exited(&self, endpoint: usize) {
+        self.tracker().on_clients_exited(endpoint, now_us());
+    }
+
     /// Returns why the waits of some clients so far are unknown.
     pub fn hidden(&self) -> Vec<HiddenWaits> {
         self.tracker().hidden.iter().copied().collect()
@@ -60,7 +74,7 @@ impl WaitMeter {
     }
 }
 
-/// One connection of a client. Dropping it records the connection's end.
+/// One connection of a client. Dropping it records the connection's loss.
 #[derive(Debug)]
 pub(super) struct MeteredConnection {
     meter: Arc<WaitMeter>,
@@ -78,9 +92,14 @@ impl MeteredConnection {
         self.meter.tracker().on_received(self.id, bytes, now_us());
     }
 
-    /// Records that the client has closed the connection, or has received its end.
-    pub(super) fn close(&self) {
-        self.meter.tracker().close(self.id, now_us());
+    /// Records that the client has closed the connection.
+    pub(super) fn on_client_closed(&self) {
+        self.meter.tracker().on_client_closed(self.id, now_us());
+    }
+
+    /// Records that the server's end of the connection has reached the client's socket.
+    pub(super) fn on_server_closed(&self) {
+        self.meter.tracker().on_server_closed(self.id, now_us());
     }
 
     /// Records that some bytes were missed, so that the messages can no longer be followed.
@@ -93,6 +112,6 @@ impl MeteredConnection {
 
 impl Drop for MeteredConnection {
     fn drop(&mut self) {
-        self.close();
+        self.meter.tracker().close(self.id, now_us());
     }
 }

@@ -4,6 +4,7 @@ use zkd_proto::prng::Prng;
 
 use super::tracker::LOST_SESSIONS_MAX;
 use super::*;
+use crate::probe::readiness::PROBE_PASSWORD;
 
 const SET_DATA: i32 = 5;
 const CLOSE_SESSION: i32 = -11;
@@ -24,7 +25,7 @@ fn response(xid: i32, size: usize) -> Vec<u8> {
 /// Times are in milliseconds.
 impl WaitTracker {
     fn greet(&mut self, node: u8, session: i64, ms: u64) -> ConnectionId {
-        let id = self.open(NodeId(node), ms * 1000);
+        let id = self.open(0, NodeId(node), ms * 1000);
         self.on_sent(
             id,
             &framed(&[&[0; 16], &session.to_be_bytes(), &[0; 21]]),
@@ -163,6 +164,54 @@ fn closed_session_does_not_wait_and_a_new_one_waits_for_its_handshake() {
 }
 
 #[test]
+fn idle_client_waits_only_from_noticing_that_the_server_has_closed() {
+    for (has_server_closed, from_ms) in [(true, 3000), (false, 4000)] {
+        let mut tracker = WaitTracker::default();
+        let first = tracker.connect(1, 9);
+        if has_server_closed {
+            tracker.on_server_closed(first, 1_000_000);
+        }
+        assert!(!tracker.has_lost_sessions());
+        tracker.on_client_closed(first, 3_000_000);
+        assert_eq!(tracker.has_lost_sessions(), has_server_closed);
+
+        let second = tracker.greet(1, 9, 4000);
+        tracker.grant(second, 0, 4100);
+        assert_eq!(tracker.ended_ms(), [(1, from_ms, 4100)]);
+        assert!(!tracker.has_lost_sessions());
+    }
+}
+
+#[test]
+fn wait_ends_when_the_clients_of_its_own_endpoint_exit() {
+    for (endpoint, has_ended) in [(0, true), (1, false)] {
+        let mut tracker = WaitTracker::default();
+        let id = tracker.connect(1, 9);
+        tracker.on_sent(id, &request(1, SET_DATA, 0), 0);
+        tracker.on_clients_exited(endpoint, 1_000_000);
+        assert_eq!(
+            tracker.ended_ms(),
+            Vec::from_iter(has_ended.then_some((1, 0, 1000)))
+        );
+        assert_eq!(tracker.pending(u64::MAX).is_empty(), has_ended);
+    }
+}
+
+#[test]
+fn failed_handshake_is_timed_and_noted_unless_it_is_a_probe() {
+    for (password, count) in [(PROBE_PASSWORD, 0), (&[0; 16], 1)] {
+        let mut tracker = WaitTracker::default();
+        let id = tracker.open(0, NodeId(1), 0);
+        tracker.on_sent(id, &framed(&[&[0; 24], &16_i32.to_be_bytes(), password]), 0);
+        tracker.on_client_closed(id, 2_000_000);
+        assert_eq!(
+            (tracker.ended_ms().len(), tracker.hidden.len()),
+            (count, count)
+        );
+    }
+}
+
+#[test]
 fn other_protocols_are_not_timed_and_only_tls_is_noted() {
     for (bytes, is_tls) in [
         (&b"srvr"[..], false),
@@ -170,7 +219,7 @@ fn other_protocols_are_not_timed_and_only_tls_is_noted() {
         (b"\x16\x03\x01", true),
     ] {
         let mut tracker = WaitTracker::default();
-        let id = tracker.open(NodeId(1), 0);
+        let id = tracker.open(0, NodeId(1), 0);
         tracker.on_sent(id, bytes, 0);
         tracker.on_sent(id, &request(1, SET_DATA, 40), 0);
         tracker.close(id, 9_000_000);
@@ -201,7 +250,7 @@ fn arbitrary_bytes_cause_no_panic() {
     let mut prng = Prng::new(2);
     let mut tracker = WaitTracker::default();
     for round in 0..2000 {
-        let id = tracker.open(NodeId(1), round);
+        let id = tracker.open(0, NodeId(1), round);
         for _ in 0..6 {
             let bytes = (0..prng.below(50)).map(|_| *prng.pick(&[0, 0, 0, 0, 0, 0, 1, 9, 255]));
             let bytes = Vec::from_iter(bytes);

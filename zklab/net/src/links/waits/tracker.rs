@@ -2,6 +2,7 @@
 //!
 //! A wait lasts from a request until its response. If the connection is lost, the wait lasts until
 //! any server answers the session's next handshake. It belongs to the server on which it began.
+//! An idle client that leaves by itself, or has not noticed the loss, does not wait.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,6 +12,7 @@ use zklab_base::event::ClientWait;
 use zklab_base::id::NodeId;
 
 use super::framing::{Boundary, Framing, MessageHead};
+use crate::probe::readiness::PROBE_PASSWORD;
 
 /// Length from which a wait is reported, in microseconds. Shorter ones are ordinary latency.
 pub const NOTABLE_WAIT_US: u64 = 50_000;
@@ -22,6 +24,8 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// Offsets of the session id in a `ConnectRequest` and in a `ConnectResponse`.
 const REQUESTED_SESSION_OFFSET: usize = 16;
 const GRANTED_SESSION_OFFSET: usize = 8;
+/// Offset of the password in a `ConnectRequest`.
+const PASSWORD_OFFSET: usize = 28;
 
 /// Identifies a connection in a [`WaitTracker`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -34,6 +38,8 @@ pub enum HiddenWaits {
     Tls,
     /// Too many packets of a connection arrived out of order.
     MissedBytes,
+    /// An attempt to open a session has failed, and nothing identifies the client's next attempt.
+    FailedFirstHandshake,
 }
 
 /// The server on which a wait began, and the time.
@@ -66,8 +72,11 @@ enum Phase {
 
 #[derive(Debug)]
 struct Connection {
+    /// The endpoint of the network on which the client runs.
+    endpoint: usize,
     opened: WaitStart,
     phase: Phase,
+    has_server_closed: bool,
     /// The session that waits if the connection is lost, or 0.
     session: i64,
     requests: Framing,
@@ -92,12 +101,14 @@ pub(super) struct WaitTracker {
 
 impl WaitTracker {
     /// Records that a client has connected to a server.
-    pub(super) fn open(&mut self, node: NodeId, at_us: u64) -> ConnectionId {
+    pub(super) fn open(&mut self, endpoint: usize, node: NodeId, at_us: u64) -> ConnectionId {
         self.next_id += 1;
         let id = ConnectionId(self.next_id);
         let connection = Connection {
+            endpoint,
             opened: WaitStart { node, at_us },
             phase: Phase::Opened,
+            has_server_closed: false,
             session: 0,
             requests: Framing::default(),
             responses: Framing::default(),
@@ -127,6 +138,9 @@ impl WaitTracker {
             };
 
             if connection.phase == Phase::Greeting {
+                if head.has_at(PASSWORD_OFFSET, PROBE_PASSWORD) {
+                    return self.forget(id);
+                }
                 connection.phase = Phase::Handshake;
                 connection.session = head.long_at(REQUESTED_SESSION_OFFSET);
                 let start = self.lost.remove(&connection.session);
@@ -184,7 +198,34 @@ impl WaitTracker {
         }
     }
 
-    /// Records that the client has closed a connection, or has received its end.
+    /// Records that the client has closed a connection.
+    pub(super) fn on_client_closed(&mut self, id: ConnectionId, at_us: u64) {
+        match self.connections.get(&id) {
+            Some(left) if left.pending.is_empty() && !left.has_server_closed => self.forget(id),
+            _ => self.close(id, at_us),
+        }
+    }
+
+    /// Records that the server's end of a connection has reached the client's socket.
+    pub(super) fn on_server_closed(&mut self, id: ConnectionId, at_us: u64) {
+        match self.connections.get_mut(&id) {
+            Some(idle) if idle.pending.is_empty() => idle.has_server_closed = true,
+            _ => self.close(id, at_us),
+        }
+    }
+
+    /// Ends the waits of an endpoint's clients, which have exited. Their last packets may be lost.
+    pub(super) fn on_clients_exited(&mut self, endpoint: usize, at_us: u64) {
+        let own = (self.connections.iter()).filter(|(_, open)| open.endpoint == endpoint);
+        for id in Vec::from_iter(own.map(|(id, _)| *id)) {
+            if let Some((_, start)) = self.connections[&id].pending.front() {
+                self.end_wait(*start, at_us);
+            }
+            self.forget(id);
+        }
+    }
+
+    /// Records that a connection is lost.
     pub(super) fn close(&mut self, id: ConnectionId, at_us: u64) {
         let Some(connection) = self.connections.remove(&id) else {
             return;
@@ -197,6 +238,9 @@ impl WaitTracker {
         }
 
         let session = connection.session;
+        if session == 0 && connection.phase == Phase::Handshake {
+            self.hidden.insert(HiddenWaits::FailedFirstHandshake);
+        }
         if self.served.get(&session) == Some(&id) {
             self.served.remove(&session);
         }
@@ -206,9 +250,11 @@ impl WaitTracker {
         }
     }
 
-    /// Stops timing a connection whose messages cannot be followed.
+    /// Stops timing a connection.
     pub(super) fn forget(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.remove(&id) {
+        if let Some(connection) = self.connections.remove(&id)
+            && self.served.get(&connection.session) == Some(&id)
+        {
             self.served.remove(&connection.session);
         }
     }
@@ -233,6 +279,11 @@ impl WaitTracker {
     /// Returns each server's longest wait of those that have ended since the last call.
     pub(super) fn take_ended(&mut self) -> Vec<ClientWait> {
         std::mem::take(&mut self.ended).into_values().collect()
+    }
+
+    /// Returns true if a session has lost its connection, and has not returned.
+    pub(super) fn has_lost_sessions(&self) -> bool {
+        !self.lost.is_empty()
     }
 
     /// Returns each server's longest wait of those that have not ended at `now_us`.
