@@ -88,9 +88,13 @@ impl RunDir {
     /// # Errors
     /// Fails if the file is unreadable or invalid.
     pub fn record(&self) -> Result<RunRecord, LabError> {
-        let SavedRecord { record, damage } = SavedRecord::read(&self.dir)?;
+        let saved = SavedRecord::read(&self.dir).map_err(|error| error.to_string());
+        let SavedRecord { record, damage } = saved.map_err(LabError::environment)?;
         match damage {
-            Some(damage) => Err(LabError::usage(format!("{}: {damage}", self.dir.display()))),
+            Some(damage) => Err(LabError::environment(format!(
+                "{}: {damage}",
+                self.dir.display()
+            ))),
             None => Ok(record),
         }
     }
