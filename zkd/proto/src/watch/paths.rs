@@ -46,19 +46,23 @@ pub(super) struct PathTable {
 impl PathTable {
     /// Returns the slot of `path`, if it is watched.
     pub(super) fn find(&self, path: &str) -> Option<PathSlot> {
-        if self.index.is_empty() {
-            return None;
-        }
-        let hash = self.hash(path);
-        let found = self.index[shard(hash)].find(widen_hash(hash), |indexed| {
-            self.entry_matches(indexed, hash, path)
-        });
+        self.find_hashed(path, self.hash(path))
+    }
+
+    fn find_hashed(&self, path: &str, hash: u32) -> Option<PathSlot> {
+        let found = self
+            .index
+            .get(shard(hash))?
+            .find(widen_hash(hash), |indexed| {
+                self.entry_matches(indexed, hash, path)
+            });
         found.map(|indexed| PathSlot(indexed.slot))
     }
 
     /// Returns the slot of `path`, adding the path if necessary.
     pub(super) fn find_or_insert(&mut self, path: &str) -> PathSlot {
-        if let Some(slot) = self.find(path) {
+        let hash = self.hash(path);
+        if let Some(slot) = self.find_hashed(path, hash) {
             return slot;
         }
         if self.index.is_empty() {
@@ -69,7 +73,6 @@ impl PathTable {
             watchers: Watchers::Empty,
         };
         let slot = self.allocate_slot(entry);
-        let hash = self.hash(path);
         let indexed = IndexEntry { hash, slot };
         self.index[shard(hash)]
             .insert_unique(widen_hash(hash), indexed, |other| widen_hash(other.hash));

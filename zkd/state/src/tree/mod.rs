@@ -12,6 +12,7 @@
 mod acl;
 mod apply;
 mod arena;
+mod child_changes;
 mod compaction;
 pub mod digest;
 mod ephemeral;
@@ -21,6 +22,7 @@ mod parallel_load;
 mod payload;
 mod quota;
 mod sequence;
+mod sibling_lookup;
 mod slab;
 mod snapshot;
 
@@ -28,11 +30,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use acl::AclId;
 pub use apply::{TriggerSink, TxnResult, TxnResultBody};
+pub(crate) use child_changes::ListMark;
 pub use ephemeral::{CONTAINER_OWNER, EphemeralKind, TTL_MS_MAX, emulate_353_ttl_nodes};
 pub use loader::{LoadProgress, SnapshotLoader};
 pub use parallel_load::{DecodedNodes, NodeDecoder};
 pub use quota::{LIMITS, Quota, QuotaValues, STATS};
 pub use sequence::SequenceCounter;
+pub(crate) use sibling_lookup::SiblingLookup;
 pub use snapshot::SnapshotCursor;
 use zkd_proto::ids::{SessionId, Zxid};
 use zkd_proto::path;
@@ -64,6 +68,7 @@ pub struct DataTree {
     data_size: i64,
     last_processed_zxid: Zxid,
     frozen_views: frozen::FrozenViews,
+    recent_removals: child_changes::RecentRemovals,
 }
 
 impl Default for DataTree {
@@ -101,6 +106,7 @@ impl DataTree {
             data_size: 1 + byte_count(data),
             last_processed_zxid: Zxid::ZERO,
             frozen_views: frozen::FrozenViews::default(),
+            recent_removals: child_changes::RecentRemovals::default(),
         };
         tree.digest = tree.arena.get(ROOT).digest();
         tree
@@ -160,6 +166,8 @@ impl DataTree {
         let owner = node.ephemeral_owner();
         self.data_size -= path.len() as i64 + byte_count(self.arena.data(id));
         self.unindex_by_owner(id, owner);
+        let child_count = self.arena.get(self.arena.parent(id)).child_count();
+        self.recent_removals.note(path, child_count as usize);
         self.arena.remove(id);
     }
 
@@ -564,7 +572,7 @@ impl DataTree {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use zkd_proto::error::ErrorCode;
     use zkd_proto::ids::Xid;
     use zkd_proto::record::opcode::OpCode;
@@ -602,12 +610,12 @@ mod tests {
         })
     }
 
-    pub(super) fn create(tree: &mut DataTree, path: &str, data: &[u8]) {
+    pub(crate) fn create(tree: &mut DataTree, path: &str, data: &[u8]) {
         let applied = apply(tree, OpCode::Create, create_txn(path, data, false));
         assert_eq!(applied.err, ErrorCode::Ok, "create {path}");
     }
 
-    pub(super) fn delete(tree: &mut DataTree, path: &str) {
+    pub(crate) fn delete(tree: &mut DataTree, path: &str) {
         let path = path.to_owned();
         let applied = apply(tree, OpCode::Delete, Txn::Delete(DeleteTxn { path }));
         assert_eq!(applied.err, ErrorCode::Ok);

@@ -12,9 +12,10 @@ use parking_lot::RwLock;
 use zkd_proto::ids::Zxid;
 use zkd_proto::jute::Writer;
 
+use super::list_update::ListUpdate;
 use crate::pipeline::admission::budget::{Account, ClientBudget};
 use crate::pipeline::output::{SharedPart, grow_gradually};
-use crate::tree::NodeRef;
+use crate::tree::{ListMark, NodeRef};
 
 /// Which value of a znode a part holds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -28,6 +29,7 @@ pub(super) type PartVersion = (Zxid, i64, i32);
 
 struct Entry {
     version: PartVersion,
+    list_mark: ListMark,
     /// The part, for as long as it is retained or any response contains it.
     part: Weak<SharedPart>,
     retained: Option<Arc<SharedPart>>,
@@ -79,17 +81,34 @@ impl ResponseCache {
         entry.part.upgrade()
     }
 
+    /// Returns the children of `node`, which is at `path`, as an update of an earlier list.
+    pub(super) fn update_list<'a>(&self, path: &str, node: NodeRef<'a>) -> Option<ListUpdate<'a>> {
+        let entries = self.entries.read();
+        let entry = entries.by_path[PartKind::Children as usize].get(path)?;
+        let earlier = entry.part.upgrade()?;
+        let mark = entry.list_mark;
+        drop(entries);
+        ListUpdate::new(path, node, earlier, mark)
+    }
+
     /// Encodes a value of `node`, which is at `path`, for this and later reads.
     pub(super) fn encode(&self, kind: PartKind, path: &str, node: NodeRef<'_>) -> Arc<SharedPart> {
         // Encode without the lock, for which the clients of other threads would have to wait.
-        let (bytes, part) = (encode(kind, node), Arc::<SharedPart>::default());
+        let bytes = match kind {
+            PartKind::Data => node.data().unwrap_or_default().into(),
+            PartKind::Children => match self.update_list(path, node) {
+                Some(update) => update.encode(),
+                None => encode_children(node),
+            },
+        };
+        let part = Arc::<SharedPart>::default();
         let charge = self.budget.charge(Account::Responses, bytes.len());
         part.fill(bytes, charge);
-        self.insert(kind, path, version_of(kind, node), &part);
+        self.insert(kind, path, node, &part);
         part
     }
 
-    fn insert(&self, kind: PartKind, path: &str, version: PartVersion, part: &Arc<SharedPart>) {
+    fn insert(&self, kind: PartKind, path: &str, node: NodeRef<'_>, part: &Arc<SharedPart>) {
         let max = self.budget.working_set(Account::Responses);
         let entries = &mut *self.entries.write();
         if let Some(mut outdated) = entries.by_path[kind as usize].remove(path) {
@@ -103,7 +122,8 @@ impl ResponseCache {
             Arc::clone(part)
         });
         let entry = Entry {
-            version,
+            version: version_of(kind, node),
+            list_mark: node.list_mark(),
             part: Arc::downgrade(part),
             retained,
             is_used: AtomicBool::new(true),
@@ -152,18 +172,13 @@ pub(super) fn version_of(kind: PartKind, node: NodeRef<'_>) -> PartVersion {
     }
 }
 
-fn encode(kind: PartKind, node: NodeRef<'_>) -> Box<[u8]> {
-    match kind {
-        PartKind::Data => node.data().unwrap_or_default().into(),
-        PartKind::Children => {
-            let mut bytes = Vec::new();
-            node.child_name_bytes().for_each(|name| {
-                grow_gradually(&mut bytes, size_of::<i32>() + name.len());
-                Writer::new(&mut bytes).buffer(Some(name));
-            });
-            bytes.into()
-        }
-    }
+fn encode_children(node: NodeRef<'_>) -> Box<[u8]> {
+    let mut bytes = Vec::new();
+    node.child_name_bytes().for_each(|name| {
+        grow_gradually(&mut bytes, size_of::<i32>() + name.len());
+        Writer::new(&mut bytes).buffer(Some(name));
+    });
+    bytes.into()
 }
 
 #[cfg(test)]

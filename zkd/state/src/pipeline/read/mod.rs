@@ -11,8 +11,10 @@
 pub(super) mod cache;
 pub(super) mod keeper;
 mod list_cursor;
+mod list_update;
 mod size;
 
+use std::borrow::Cow;
 use std::cell::Cell;
 
 use parking_lot::Mutex;
@@ -28,12 +30,12 @@ use zkd_proto::watch::{WatchManager, WatchMode, WatcherType};
 use self::cache::{PartKind, ResponseCache};
 pub(super) use self::list_cursor::ListCursor;
 use self::size::{PREFIX_LEN, acl_len, copied_len_max, data_len, is_long_list};
-use super::admission::budget::{ALLOWANCE_BYTES, TURN_BYTES};
+use super::admission::budget::ALLOWANCE_BYTES;
 use super::keeper::{KeeperExtensions, RESPONSE_BYTES_CEILING};
 use super::output::Output;
 use super::reply::{self, OpenReplyFrame};
 use crate::auth::{self, AuthConfig, Ids};
-use crate::tree::{DataTree, EventKind, NodeRef};
+use crate::tree::{DataTree, EventKind, NodeRef, SiblingLookup};
 
 /// State that one connection's reads need: the tree, the watches and the authorization settings.
 pub(crate) struct ReadContext<'a> {
@@ -349,14 +351,7 @@ impl ReadContext<'_> {
         match kind {
             _ if self.spent.get().is_none() => {}
             PartKind::Data => self.spend(data_len(node))?,
-            PartKind::Children if node.child_count() * PREFIX_LEN > TURN_BYTES => {
-                return Err(ReadError::Deferred);
-            }
-            PartKind::Children => self.spend(
-                node.child_name_bytes()
-                    .map(|name| PREFIX_LEN + name.len())
-                    .sum(),
-            )?,
+            PartKind::Children => self.spend_list(path, node)?,
         }
 
         out.push_shared(self.cache.encode(kind, path, node));
@@ -486,10 +481,7 @@ impl ReadContext<'_> {
 
         let mut from = Reader::new(request.body);
         let relative_zxid = Zxid(from.long("relativeZxid")?);
-        let mut read_paths = || {
-            let paths = from.vector::<String>("paths")?;
-            paths.ok_or(ReadError::Malformed)
-        };
+        let mut read_paths = || read_watched_paths(&mut from);
         let data = read_paths()?;
         let exist = read_paths()?;
         let child = read_paths()?;
@@ -501,55 +493,56 @@ impl ReadContext<'_> {
 
         let mut events = 0;
         let virtual_znodes = self.keeper.map(KeeperExtensions::current_znodes);
-        let find = |path: &str| {
-            let tree = virtual_znodes.filter(|_| is_virtual(path));
-            tree.unwrap_or(self.tree).node(path)
-        };
+        let mut lookup = SiblingLookup::new(self.tree);
         let mut watches = self.watches.lock();
-        let is_hidden = |path: &str| {
-            find(path).is_some_and(|node| {
-                !self
-                    .auth
-                    .permits_or_skips_acl(node.parsed_acl(), perms::READ, request.ids)
-            })
-        };
-        let mut fire_or_register =
-            |missed: Option<EventKind>, path: &str, mode: WatchMode| match missed {
-                Some(_) if is_hidden(path) => {}
-                Some(kind) => {
-                    reply::append_watch_event(out, kind, path, Zxid::NONE);
-                    events += 1;
+        for (paths, mode, awaits_creation) in [
+            (&data, WatchMode::Data, false),
+            (&exist, WatchMode::Data, true),
+            (&child, WatchMode::Child, false),
+        ] {
+            for path in paths {
+                let node = match virtual_znodes.filter(|_| is_virtual(path)) {
+                    Some(tree) => tree.node(path),
+                    None => lookup.node(path),
+                };
+                let missed = match (node.map(NodeRef::stat_persisted), mode) {
+                    _ if awaits_creation => node.map(|_| EventKind::Created),
+                    (None, _) => Some(EventKind::Deleted),
+                    (Some(stat), WatchMode::Child) => {
+                        (stat.pzxid > relative_zxid).then_some(EventKind::ChildrenChanged)
+                    }
+                    (Some(stat), _) => {
+                        (stat.mzxid > relative_zxid).then_some(EventKind::DataChanged)
+                    }
+                };
+                let may_read = |node: NodeRef<'_>| {
+                    (self.auth).permits_or_skips_acl(node.parsed_acl(), perms::READ, request.ids)
+                };
+                match missed {
+                    Some(kind) if node.is_none_or(may_read) => {
+                        reply::append_watch_event(out, kind, path, Zxid::NONE);
+                        events += 1;
+                    }
+                    Some(_) => {}
+                    None => watches.add(path, self.conn, mode),
                 }
-                None => watches.add(path, self.conn, mode),
-            };
-
-        for path in &data {
-            let missed = match find(path) {
-                None => Some(EventKind::Deleted),
-                Some(node) => (node.stat().mzxid > relative_zxid).then_some(EventKind::DataChanged),
-            };
-            fire_or_register(missed, path, WatchMode::Data);
-        }
-        for path in &exist {
-            let missed = find(path).map(|_| EventKind::Created);
-            fire_or_register(missed, path, WatchMode::Data);
-        }
-        for path in &child {
-            let missed = match find(path) {
-                None => Some(EventKind::Deleted),
-                Some(node) => {
-                    (node.stat().pzxid > relative_zxid).then_some(EventKind::ChildrenChanged)
-                }
-            };
-            fire_or_register(missed, path, WatchMode::Child);
+            }
         }
         for path in &persistent {
-            fire_or_register(None, path, WatchMode::Persistent);
+            watches.add(path, self.conn, WatchMode::Persistent);
         }
         for path in &recursive {
-            fire_or_register(None, path, WatchMode::PersistentRecursive);
+            watches.add(path, self.conn, WatchMode::PersistentRecursive);
         }
         Ok(events)
+    }
+}
+
+/// Reads one of the lists of a setWatches request, which must not be null.
+fn read_watched_paths<'a>(from: &mut Reader<'a>) -> Result<Vec<Cow<'a, str>>, ReadError> {
+    match from.int("paths")? {
+        -1 => Err(ReadError::Malformed),
+        count => (0..count).map(|_| Ok(from.str("path")?)).collect(),
     }
 }
 

@@ -80,6 +80,16 @@ impl ReadContext<'_> {
         }
     }
 
+    /// Measures the children of `parent`, which is at `path`, and [spends](Self::spend) their size.
+    pub(super) fn spend_list(&self, path: &str, parent: NodeRef<'_>) -> Result<(), ReadError> {
+        if parent.child_count() * PREFIX_LEN > TURN_BYTES {
+            return Err(ReadError::Deferred);
+        }
+        let mut measurement = Measurement::new(self, SessionId::NONE, TURN_BYTES);
+        measurement.add_list(path, parent);
+        self.spend(measurement.size.bytes)
+    }
+
     /// Returns a context that reads from `tree` and defers nothing.
     pub(in crate::pipeline) fn unlimited_in<'t>(&'t self, tree: &'t DataTree) -> ReadContext<'t> {
         ReadContext {
@@ -97,13 +107,7 @@ impl ReadContext<'_> {
         body: &[u8],
         max: usize,
     ) -> ReadSize {
-        let mut measurement = Measurement {
-            context: self,
-            session,
-            max,
-            size: ReadSize::default(),
-            shared: None,
-        };
+        let mut measurement = Measurement::new(self, session, max);
         measurement.add_read(code, body);
         measurement.size
     }
@@ -111,6 +115,16 @@ impl ReadContext<'_> {
 
 /// The methods return `None` where nothing more needs to be counted for the operation.
 impl<'a> Measurement<'a> {
+    fn new(context: &'a ReadContext<'a>, session: SessionId, max: usize) -> Self {
+        Self {
+            context,
+            session,
+            max,
+            size: ReadSize::default(),
+            shared: None,
+        }
+    }
+
     fn add(&mut self, bytes: usize) -> Option<()> {
         self.size.bytes += bytes;
         (self.size.bytes <= self.max).then_some(())
@@ -194,7 +208,7 @@ impl<'a> Measurement<'a> {
             (Some(_), PartKind::Data) => {}
             (Some(part), PartKind::Children) => self.size.shared_list_bytes += part.bytes().len(),
             (None, PartKind::Data) => self.add(data_len(node))?,
-            (None, PartKind::Children) => self.add_names(node)?,
+            (None, PartKind::Children) => self.add_list(&key.1, node)?,
         }
 
         if is_shared || self.size.bytes - before >= copied_len_max(before) {
@@ -206,6 +220,16 @@ impl<'a> Measurement<'a> {
             self.shared.as_mut()?.insert(key);
         }
         None
+    }
+
+    /// Adds the names of the children. The work and the result exceed `max` by little.
+    fn add_list(&mut self, path: &str, parent: NodeRef<'_>) -> Option<()> {
+        let may_fit = is_long_list(parent) && parent.child_count() * PREFIX_LEN <= self.max;
+        let update = may_fit.then(|| self.context.cache.update_list(path, parent));
+        match update.flatten() {
+            Some(update) => self.add(update.encoded_len().min(self.max.saturating_add(1))),
+            None => self.add_names(parent),
+        }
     }
 
     fn add_names(&mut self, parent: NodeRef<'_>) -> Option<()> {

@@ -163,6 +163,18 @@ impl Arena {
         self.sibling_names(self.get(parent).first_child)
     }
 
+    /// Returns the names of the last `count` children, or of all if there are fewer.
+    pub(super) fn last_child_names(
+        &self,
+        parent: NodeId,
+        count: usize,
+    ) -> impl Iterator<Item = &[u8]> {
+        let parent = self.get(parent);
+        let count = count.min(parent.child_count() as usize);
+        let first = (0..count).fold(parent.first_child, |id, _| self.get(id).prev);
+        self.sibling_names(first).take(count)
+    }
+
     /// Returns the names of `first`, which may be [`NONE`], and of its later siblings.
     pub(super) fn sibling_names(&self, first: NodeId) -> impl Iterator<Item = &[u8]> {
         let present = |id| (id != NONE).then_some(id);
