@@ -7,7 +7,9 @@ use std::thread;
 
 use nix::sys::stat::Mode;
 use zkd::event::PeerEvent;
+use zkd::jute::Record;
 use zkd::record::opcode::OpCode;
+use zkd::record::proto::MultiHeader;
 
 use crate::client::create_body;
 use crate::harness::{Ensemble, Node, retry};
@@ -161,4 +163,38 @@ fn a_stalled_reader_loses_no_audit_line() {
     }
     node.signal(nix::sys::signal::Signal::SIGTERM);
     assert_eq!(reader.join().unwrap(), WRITES);
+}
+
+#[test]
+fn every_audit_line_of_a_multi_precedes_its_response() {
+    let mut node = Node::standalone("audit.enable=true");
+    let log = node.config_file().with_file_name("stderr");
+    node.spawn_redirected(&format!("2>'{}'", log.display()));
+    node.await_serving();
+    let mut client = node.connect();
+
+    // The lines fill less and more than one write, and some are longer than one.
+    for (count, digits) in [(1, 1), (2, 1), (200, 1), (3, 5000)] {
+        let prefix = format!("/m{count}-");
+        let paths = Vec::from_iter((0..count).map(|n| format!("{prefix}{n:0digits$}")));
+        let header = MultiHeader {
+            kind: OpCode::Create.code(),
+            done: false,
+            err: -1,
+        };
+        let creates = paths
+            .iter()
+            .map(|path| [header.to_vec(), create_body(path, b"", 0)]);
+        let mut body = Vec::from_iter(creates.flatten().flatten());
+        body.extend(MultiHeader::END.to_vec());
+        client.send(OpCode::Multi, &body).unwrap();
+        assert_eq!(client.receive().unwrap().err, 0);
+
+        let text = std::fs::read_to_string(&log).unwrap();
+        let fields = text
+            .split('\t')
+            .filter_map(|field| field.strip_prefix("znode="));
+        let logged = Vec::from_iter(fields.filter(|path| path.starts_with(&prefix)));
+        assert_eq!(logged, paths);
+    }
 }

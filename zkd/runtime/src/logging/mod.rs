@@ -23,6 +23,7 @@ use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use zkd_proto::log;
+use zkd_state::pipeline::audit;
 
 use self::rate_limit::{HostTriggeredMessage, RateLimiter};
 use self::stderr::{AuditWriter, NonBlockingStderr};
@@ -58,10 +59,19 @@ impl LoggingGuard {
             stderr: Arc::new(NonBlockingStderr::new()),
             limiter: Arc::default(),
         };
-        let stderr = Arc::clone(&log.stderr);
-        let writer = (move || AuditWriter(Arc::clone(&stderr)))
+        let audit_writer = |is_continued| {
+            let stderr = Arc::clone(&log.stderr);
+            move || AuditWriter {
+                stderr: Arc::clone(&stderr),
+                is_continued,
+            }
+        };
+        let other_lines = audit_writer(false)
             .with_filter(|metadata| metadata.target() == "audit")
             .or_else(Arc::clone(&log.stderr));
+        let writer = audit_writer(true)
+            .with_filter(|metadata| metadata.name() == audit::CONTINUED_EVENT)
+            .or_else(other_lines);
         let lines = tracing_subscriber::fmt::layer()
             .with_writer(writer)
             // Do not report write errors on stderr: if stderr is closed, that would panic.

@@ -44,6 +44,8 @@ struct WriterState {
     is_last_line_truncated: bool,
     /// Number of dropped lines that have not been reported yet.
     dropped: u64,
+    /// Audit lines that wait for the last line of their transaction.
+    audit_lines: Vec<u8>,
 }
 
 impl NonBlockingStderr {
@@ -109,16 +111,22 @@ impl NonBlockingStderr {
 }
 
 /// Writer for audit lines, which blocks until the reader accepts them.
-pub(super) struct AuditWriter(pub(super) Arc<NonBlockingStderr>);
+pub(super) struct AuditWriter {
+    pub(super) stderr: Arc<NonBlockingStderr>,
+    /// True if another audit line follows at once, and may be written together with this one.
+    pub(super) is_continued: bool,
+}
 
 impl Write for AuditWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut state = self.0.0.lock();
-        state.follow_rotation();
-        if std::mem::take(&mut state.is_last_line_truncated) {
-            state.write_blocking(b"\n")?;
+        let mut state = self.stderr.0.lock();
+        if state.audit_lines.len() + line.len() > ATOMIC_PIPE_WRITE_MAX {
+            state.write_audit_lines()?;
         }
-        state.write_blocking(line)?;
+        state.audit_lines.extend_from_slice(line);
+        if !self.is_continued {
+            state.write_audit_lines()?;
+        }
         Ok(line.len())
     }
 
@@ -132,6 +140,15 @@ impl WriterState {
         if let Some(file) = &mut self.file {
             file.reopen_if_rotated();
         }
+    }
+
+    fn write_audit_lines(&mut self) -> io::Result<()> {
+        let lines = std::mem::take(&mut self.audit_lines);
+        self.follow_rotation();
+        if std::mem::take(&mut self.is_last_line_truncated) {
+            self.write_blocking(b"\n")?;
+        }
+        self.write_blocking(&lines)
     }
 
     /// Writes all of `bytes`. Fails only if the stream is closed or broken.

@@ -28,7 +28,8 @@ fn split_extended(request: &Request) -> Option<Vec<MultiPart<'_>>> {
 pub(super) fn unconfirmed_lines(request: &Request) -> Option<Vec<AuditLine>> {
     let parts = split_extended(request)?;
     let changes = parts.iter().filter_map(requested_change);
-    let line = |change: Change| change.line(request.session, &request.ids);
+    let client = AuditLine::of_client(request.session, &request.ids);
+    let line = |change: Change| change.line(&client);
     Some(changes.map(line).collect())
 }
 
@@ -63,7 +64,8 @@ pub(super) fn lines(
         _ => return None,
     };
 
-    let line = |change: &Change| (change.line(request.session, &request.ids), outcome);
+    let client = AuditLine::of_client(request.session, &request.ids);
+    let line = |change: &Change| (change.line(&client), outcome);
     Some(changes.iter().map(line).collect())
 }
 

@@ -7,8 +7,6 @@
 mod keeper;
 mod pending;
 
-use std::fmt::Write as _;
-
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::SessionId;
 use zkd_proto::jute::{DecodeError, Reader, Record};
@@ -24,6 +22,11 @@ pub(super) use self::pending::PendingWrites;
 use super::Request;
 use crate::auth;
 use crate::tree::{TxnResult, TxnResultBody};
+
+/// Name of the log event of a line that the same thread's next line follows at once.
+pub const CONTINUED_EVENT: &str = "continued audit line";
+/// Initial capacity in bytes of a line about a client's change.
+const LINE_BYTES: usize = 192;
 
 /// Result of an audited operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,14 +59,14 @@ pub fn log_session_end(session: SessionId, user: &str, ip: &str, outcome: Outcom
 
 /// Records the deletion of the ephemeral znodes of a closed session.
 pub(super) fn log_ephemeral_deletions(user: &str, session: SessionId, paths: &[String]) {
-    for path in paths {
+    emit_together(paths.iter().map(|path| {
         let mut line = AuditLine::default();
         line.field("session", &format!("0x{:x}", session.0));
         line.field("user", user);
         line.field("operation", "ephemeralZNodeDeletionOnSessionCloseOrExpire");
         line.field("znode", path);
-        line.emit(Outcome::Success);
-    }
+        (line, Outcome::Success)
+    }));
 }
 
 /// Records `record` if it deletes an empty container or an expired TTL znode.
@@ -108,7 +111,8 @@ fn lines_for_unmatched_request(request: &Request) -> Vec<AuditLine> {
     } else {
         vec![Change::decode(request.op, &mut from).ok().flatten()]
     };
-    let line = |change: &Change| change.line(request.session, &request.ids);
+    let client = AuditLine::of_client(request.session, &request.ids);
+    let line = |change: &Change| change.line(&client);
     changes.iter().flatten().map(line).collect()
 }
 
@@ -126,7 +130,8 @@ fn audit_lines_for_result(
     } else {
         Outcome::Failure
     };
-    let line = |change: &Change| (change.line(session, ids), outcome);
+    let client = AuditLine::of_client(session, ids);
+    let line = |change: &Change| (change.line(&client), outcome);
 
     match &applied.body {
         TxnResultBody::Multi(results) if outcome == Outcome::Success => {
@@ -209,21 +214,17 @@ impl Change {
         self
     }
 
-    fn line(&self, session: SessionId, ids: &[Id]) -> AuditLine {
-        let users = ids
-            .iter()
-            .filter(|id| id.scheme.as_deref() != Some("super"));
-        let users = users.map(auth::user_name);
-        let users: Vec<&str> = users.filter(|user| !user.trim().is_empty()).collect();
-        let mut addresses = ids.iter().filter(|id| id.scheme.as_deref() == Some("ip"));
-        let mut line = AuditLine::default();
-        line.field("session", &format!("0x{:x}", session.0));
-        line.field("user", &users.join(","));
-        line.field("ip", addresses.next().map_or("", auth::user_name));
+    /// Returns the line that starts with the fields of `client`.
+    fn line(&self, client: &AuditLine) -> AuditLine {
+        let mut line = AuditLine(String::with_capacity(LINE_BYTES));
+        line.0.push_str(&client.0);
         line.field("operation", self.operation);
         line.field("znode", self.path.as_deref().unwrap_or_default());
         line.field("znode_type", self.mode.unwrap_or_default());
-        line.field("acl", &acl_text(self.acl.as_deref().unwrap_or_default()));
+        line.field(
+            "acl",
+            &self.acl.as_deref().map(acl_text).unwrap_or_default(),
+        );
         line
     }
 }
@@ -264,13 +265,28 @@ fn acl_text(acl: &[Acl]) -> String {
 struct AuditLine(String);
 
 impl AuditLine {
+    /// Returns the fields that name a client.
+    fn of_client(session: SessionId, ids: &[Id]) -> Self {
+        let users = ids
+            .iter()
+            .filter(|id| id.scheme.as_deref() != Some("super"));
+        let users = users.map(auth::user_name);
+        let users: Vec<&str> = users.filter(|user| !user.trim().is_empty()).collect();
+        let mut addresses = ids.iter().filter(|id| id.scheme.as_deref() == Some("ip"));
+        let mut line = Self::default();
+        line.field("session", &format!("0x{:x}", session.0));
+        line.field("user", &users.join(","));
+        line.field("ip", addresses.next().map_or("", auth::user_name));
+        line
+    }
+
     fn field(&mut self, key: &str, value: &str) {
         if value.is_empty() {
             return;
         }
         let tab = if self.0.is_empty() { "" } else { "\t" };
-        let value: String = value.chars().filter(|c| !c.is_control()).collect();
-        write!(self.0, "{tab}{key}={value}").expect("writing to a String cannot fail");
+        self.0.extend([tab, key, "="]);
+        self.0.extend(value.split(char::is_control));
     }
 
     fn finish(mut self, outcome: Outcome) -> String {
@@ -291,6 +307,19 @@ impl AuditLine {
             log::error!(target: "audit", "{line}");
         } else {
             log::info!(target: "audit", "{line}");
+        }
+    }
+}
+
+/// Emits the lines of one transaction, which the log's writer may then write together.
+fn emit_together(lines: impl IntoIterator<Item = (AuditLine, Outcome)>) {
+    let mut lines = lines.into_iter().peekable();
+    while let Some((line, outcome)) = lines.next() {
+        if outcome == Outcome::Success && lines.peek().is_some() {
+            let line = line.finish(outcome);
+            log::tracing::info!(name: CONTINUED_EVENT, target: "audit", "{line}");
+        } else {
+            line.emit(outcome);
         }
     }
 }

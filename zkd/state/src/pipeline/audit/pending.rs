@@ -17,7 +17,8 @@ use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::txn::{Txn, TxnRecord};
 
 use super::{
-    Change, Outcome, audit_lines_for_result, keeper, lines_for_unmatched_request, operation_name,
+    Change, Outcome, audit_lines_for_result, emit_together, keeper, lines_for_unmatched_request,
+    operation_name,
 };
 use crate::pipeline::Request;
 use crate::tree::TxnResult;
@@ -115,9 +116,7 @@ impl PendingWrites {
             let lines = keeper::lines(&request, &record.txn, applied).unwrap_or_else(|| {
                 audit_lines_for_result(session, ids, request.op, payload, applied)
             });
-            for (line, outcome) in lines {
-                line.emit(outcome);
-            }
+            emit_together(lines);
         }
     }
 
