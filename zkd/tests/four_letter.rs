@@ -270,8 +270,7 @@ fn admin_responses_match_transcripts() {
                 continue;
             }
             let initial = Some("tickTime=2000\n");
-            let value = admin::respond(*command, &status, &config, &metrics(), initial);
-            let text = serde_json::to_string_pretty(&value).unwrap();
+            let text = admin::respond(*command, &status, &config, &metrics(), initial);
             transcript += &format!("---- {}\n{text}\n", command.names().join(" "));
         }
         let file = dir.join(format!("{name}.txt"));
@@ -288,7 +287,8 @@ fn monitor_matches_mntr() {
         }
         let (text, _) = respond(FourLetterWord::Mntr, &status, &config, &metrics());
         let monitor = admin::Command::Monitor;
-        let value = admin::respond(monitor, &status, &config, &metrics(), None);
+        let json = admin::respond(monitor, &status, &config, &metrics(), None);
+        let value: serde_json::Value = serde_json::from_str(&json).unwrap();
         for line in text.lines() {
             let (key, mntr_value) = line.split_once('\t').unwrap();
             let json_value = &value[&key[3..]];

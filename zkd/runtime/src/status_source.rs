@@ -192,19 +192,18 @@ impl StatusSource {
             ..Status::default()
         };
 
+        let needs_connections = query.connections || query.sessions;
+        let connections = needs_connections.then(|| self.server.connection_stats());
+        let connections = connections.unwrap_or_default();
         if query.connections {
             status.secure = self.secure_client_addresses.lock().clone();
-            status.connections = self
-                .server
-                .connection_stats()
-                .iter()
-                .map(|stats| self.connection(stats))
-                .collect();
+            status.connections = self.connections(&connections);
         }
 
         if query.sessions {
             let expiry = peer.and_then(|peer| peer.deadlines.as_ref());
-            let expiry = expiry.map(|deadlines| self.session_expiry_calculator(deadlines));
+            let expiry =
+                expiry.map(|deadlines| self.session_expiry_calculator(deadlines, &connections));
             let tree = self.server.tree().read();
             status.sessions = tree
                 .sessions()
@@ -265,10 +264,11 @@ impl StatusSource {
     fn session_expiry_calculator(
         &self,
         deadlines: &HashMap<SessionId, Instant>,
+        connections: &[ConnectionStats],
     ) -> impl Fn(SessionId, i32) -> i64 {
         let now = clock::now();
-        let connections = self.server.connection_stats().into_iter();
         let last_touches: HashMap<SessionId, Instant> = connections
+            .iter()
             .map(|stats| (stats.session, stats.last_touch))
             .collect();
         let grace_ms = self.server.leases().grace_ms();
@@ -336,9 +336,16 @@ impl StatusSource {
         })
     }
 
-    fn connection(&self, stats: &ConnectionStats) -> ConnectionStatus {
+    fn connections(&self, all: &[ConnectionStats]) -> Vec<ConnectionStatus> {
         let now = clock::now();
-        let wall = |at: Instant| now.wall_ms - now.instant.0.cast_signed() + at.0.cast_signed();
+        let offset_ms = now.wall_ms - now.instant.0.cast_signed();
+        let all = all.iter().map(|stats| self.connection(stats, offset_ms));
+        all.collect()
+    }
+
+    /// Describes a connection. `offset_ms` converts an instant to the wall clock.
+    fn connection(&self, stats: &ConnectionStats, offset_ms: i64) -> ConnectionStatus {
+        let wall = |at: Instant| offset_ms + at.0.cast_signed();
 
         // As in Apache ZooKeeper, connection expiry is rounded to the timeout of sessionless
         // connections.

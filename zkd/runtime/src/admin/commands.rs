@@ -194,10 +194,8 @@ impl AdminServer {
             Arc::clone(&self.status.metrics),
         );
         let initial = self.initial_config.clone();
-        let render = move || {
-            let value = admin::respond(command, &status, &config, &metrics, initial.as_deref());
-            pretty(&value)
-        };
+        let render =
+            move || admin::respond(command, &status, &config, &metrics, initial.as_deref());
         let text = if query.may_have_large_response() {
             let rendered = tokio::task::spawn_blocking(render).await;
             rendered.unwrap_or_default()

@@ -3,16 +3,15 @@
 //! Keys and structure match Apache's; the test transcripts were compared with its responses. Every
 //! response has `command` and `error`. An error has HTTP status 200 wherever it does in Apache.
 
-use std::collections::BTreeMap;
-
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use zkd_config::{Config, LearnerType, ServerAddress, bracket_host};
 use zkd_state::metrics::Metrics;
 
+use super::listings::{Connections, Detail, Dump, Watches};
 use super::monitor::{self, Number};
 use super::{
-    BUILT_ON, ConnectionStatus, ServerMode, ServingStatus, SessionConnection, SideEffect, Status,
-    StatusQuery, VERSION, four_letter, java_format,
+    BUILT_ON, ServerMode, ServingStatus, SideEffect, Status, StatusQuery, VERSION, java_format,
 };
 
 /// Apache's error text while the server is not serving clients.
@@ -163,6 +162,28 @@ pub(crate) fn bare_response(command: &str, error: Option<&str>) -> Value {
     json!({"command": command, "error": error})
 }
 
+/// A response: the fields of `body` and `listing`, and those that every response has.
+#[derive(Serialize)]
+struct Response<'a, L> {
+    #[serde(flatten)]
+    body: Value,
+    #[serde(flatten)]
+    listing: L,
+    command: &'a str,
+    error: Value,
+}
+
+fn render(command: Command, mut body: Value, listing: impl Serialize) -> String {
+    let error = body.as_object_mut().and_then(|body| body.remove("error"));
+    let response = Response {
+        body,
+        listing,
+        command: command.names()[0],
+        error: error.unwrap_or_default(),
+    };
+    serde_json::to_string_pretty(&response).expect("the keys are strings or numbers")
+}
+
 /// Returns the response to a command that reports status. `initial` is the configuration text that
 /// the server was started with.
 #[must_use]
@@ -172,10 +193,11 @@ pub fn respond(
     config: &Config,
     metrics: &Metrics,
     initial: Option<&str>,
-) -> Value {
-    let name = command.names()[0];
+) -> String {
     let serving = match &status.serving {
-        None if command.requires_serving() => return bare_response(name, Some(NOT_SERVING)),
+        None if command.requires_serving() => {
+            return render(command, json!({"error": NOT_SERVING}), ());
+        }
         serving => serving.as_ref(),
     };
 
@@ -190,12 +212,14 @@ pub fn respond(
         (_, None) => json!({}),
     };
 
-    let Value::Object(mut body) = body else {
-        return bare_response(name, None);
-    };
-    body.insert("command".to_owned(), name.into());
-    body.entry("error").or_insert(Value::Null);
-    Value::Object(body)
+    match command {
+        Command::Connections => render(command, body, Connections::new(status, Detail::Full)),
+        Command::Stats => render(command, body, Connections::new(status, Detail::Brief)),
+        Command::Dump => render(command, body, Dump::new(status)),
+        Command::Watches => render(command, body, Watches::by_session(status)),
+        Command::WatchesByPath => render(command, body, Watches::by_path(status)),
+        _ => render(command, body, ()),
+    }
 }
 
 fn serving_response(
@@ -207,15 +231,10 @@ fn serving_response(
 ) -> Value {
     match command {
         Command::Configuration => configuration(config),
-        Command::Connections => json!({
-            "connections": connections(status, ClientPort::Plaintext, Detail::Full),
-            "secure_connections": connections(status, ClientPort::Tls, Detail::Full),
-        }),
         Command::Dirs => json!({
             "datadir_size": status.data_dir_bytes,
             "logdir_size": status.data_log_dir_bytes,
         }),
-        Command::Dump => dump(status),
         Command::Hash => {
             let digests = status.digests.iter();
             let digests = digests.map(|(zxid, digest)| {
@@ -237,38 +256,13 @@ fn serving_response(
         Command::Leader => leader(serving, config),
         Command::Monitor => monitor(serving, status, config, metrics),
         Command::Observers => observers(serving),
-        Command::ServerStats => stats(serving, status, metrics),
-        Command::Stats => {
-            let mut body = stats(serving, status, metrics);
-            body["connections"] = connections(status, ClientPort::Plaintext, Detail::Brief);
-            body["secure_connections"] = connections(status, ClientPort::Tls, Detail::Brief);
-            body
-        }
+        Command::ServerStats | Command::Stats => stats(serving, status, metrics),
         Command::VotingView => voting_view(config),
         Command::WatchSummary => json!({
             "num_connections": serving.watches.connections,
             "num_paths": serving.watches.paths,
             "num_total_watches": serving.watches.data_watches,
         }),
-        Command::Watches => {
-            let mut by_session: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-            for (path, sessions) in &status.watched {
-                for session in sessions {
-                    by_session
-                        .entry(session.0.to_string())
-                        .or_default()
-                        .push(path);
-                }
-            }
-            json!({"session_id_to_watched_paths": by_session})
-        }
-        Command::WatchesByPath => {
-            let watched = status.watched.iter();
-            let by_path: BTreeMap<&str, Vec<i64>> = watched
-                .map(|(path, sessions)| (path.as_str(), sessions.iter().map(|id| id.0).collect()))
-                .collect();
-            json!({"path_to_session_ids": by_path})
-        }
         Command::Zabstate => zabstate(serving, config),
         _ => json!({}),
     }
@@ -286,93 +280,6 @@ fn configuration(config: &Config) -> Value {
         "server_id": config.my_id.map_or(0, |id| id.0),
         "client_port_listen_backlog": config.client_port_listen_backlog.map_or(-1, i64::from),
     })
-}
-
-/// Formats a client address as Jackson does: like Java, but without the leading slash.
-fn format_client_address(connection: &ConnectionStatus) -> String {
-    four_letter::format_address(connection.peer)
-        .trim_start_matches('/')
-        .to_owned()
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ClientPort {
-    Plaintext,
-    Tls,
-}
-
-/// Level of detail of a listed connection. Only `Full` includes the session's fields.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Detail {
-    Brief,
-    Full,
-}
-
-/// Lists the connections of one client port.
-fn connections(status: &Status, port: ClientPort, detail: Detail) -> Value {
-    let connection = |connection: &ConnectionStatus| {
-        let mut entry = json!({
-            "remote_socket_address": format_client_address(connection),
-            "interest_ops": four_letter::interest_ops(connection),
-            "outstanding_requests": connection.queued,
-            "packets_received": connection.received,
-            "packets_sent": connection.sent,
-        });
-        if detail == Detail::Full
-            && let Value::Object(fields) = &mut entry
-        {
-            fields.extend(session_fields(connection.session.as_ref()));
-        }
-        entry
-    };
-
-    let is_secure = port == ClientPort::Tls;
-    let matching = status.connections.iter();
-    let matching = matching.filter(|other| status.secure.contains(&other.peer) == is_secure);
-    matching.map(connection).collect()
-}
-
-/// Returns a connection's session fields. Without a session, they all have default values.
-fn session_fields(session: Option<&SessionConnection>) -> Map<String, Value> {
-    let fields = match session {
-        Some(session) => json!({
-            "session_id": session.id.0,
-            "last_operation": session.last_op.map_or("NA", four_letter::op_abbreviation),
-            "established": session.established_wall_ms,
-            "session_timeout": session.timeout_ms,
-            "last_cxid": session.last_cxid.0,
-            "last_zxid": session.last_zxid.0,
-            "last_response_time": session.last_response_ms,
-            "last_latency": session.last_latency_ms,
-            "min_latency": session.latency.min_ms,
-            "avg_latency": four_letter::truncate_mean(session.latency.avg_ms),
-            "max_latency": session.latency.max_ms,
-        }),
-        None => json!({
-            "session_id": 0, "last_operation": "NA", "established": 0, "session_timeout": 0, "last_cxid": -1,
-            "last_zxid": -1, "last_response_time": 0, "last_latency": 0, "min_latency": 0, "avg_latency": 0,
-            "max_latency": 0,
-        }),
-    };
-    match fields {
-        Value::Object(fields) => fields,
-        _ => Map::new(),
-    }
-}
-
-fn dump(status: &Status) -> Value {
-    let mut by_expiry: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
-    for session in &status.sessions {
-        if let Some(expiry) = session.expires_wall_ms {
-            by_expiry.entry(expiry).or_default().push(session.id.0);
-        }
-    }
-    let ephemerals: BTreeMap<String, &Vec<String>> = status
-        .ephemerals
-        .iter()
-        .map(|(session, paths)| (session.0.to_string(), paths))
-        .collect();
-    json!({"expiry_time_to_session_ids": by_expiry, "session_id_to_ephemeral_paths": ephemerals})
 }
 
 fn environment(status: &Status) -> Value {

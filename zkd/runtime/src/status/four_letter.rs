@@ -1,14 +1,14 @@
 //! Responses to the four-letter words, except for `mntr`. Apache counterpart: `FourLetterCommands`.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
-use std::net::SocketAddr;
+use std::fmt::{self, Display, Write};
 
-use zkd_config::{Config, FourLetterWord, LearnerType, bracket_host, canonical_host};
+use zkd_config::{Config, FourLetterWord, LearnerType};
 use zkd_proto::ids::SessionId;
 use zkd_proto::record::opcode::OpCode;
 use zkd_state::metrics::Metrics;
 
+use super::java_format::JavaAddress;
 use super::{
     BUILT_ON, ConnectionStatus, ServerMode, ServingStatus, SideEffect, Status, VERSION,
     java_format, monitor,
@@ -184,22 +184,18 @@ pub(super) fn interest_ops(connection: &ConnectionStatus) -> u8 {
 }
 
 /// Formats the brief description of a connection, without the closing parenthesis.
-fn brief_connection(connection: &ConnectionStatus) -> String {
-    format!(
-        "{}[{}](queued={},recved={},sent={}",
-        format_address(connection.peer),
-        interest_ops(connection),
-        connection.queued,
-        connection.received,
-        connection.sent
-    )
-}
-
-/// Formats an address like Java's `InetSocketAddress` without a host name: `/127.0.0.1:40676`,
-/// `/[0:0:0:0:0:0:0:1]:40677`.
-pub(super) fn format_address(peer: SocketAddr) -> String {
-    let host = canonical_host(&peer.ip().to_string());
-    format!("/{}:{}", bracket_host(&host), peer.port())
+fn brief_connection(connection: &ConnectionStatus) -> impl Display {
+    fmt::from_fn(|out| {
+        write!(
+            out,
+            "/{}[{}](queued={},recved={},sent={}",
+            JavaAddress(connection.peer),
+            interest_ops(connection),
+            connection.queued,
+            connection.received,
+            connection.sent
+        )
+    })
 }
 
 /// Truncates a mean to an integer, like Java's integer division.
@@ -307,7 +303,7 @@ fn watches_by_path(status: &Status) -> String {
     let mut watched: Vec<_> = status.watched.iter().collect();
     watched.sort_unstable();
     for (path, sessions) in watched {
-        line!(out, "{path}");
+        out.extend([path, "\n"]);
         for session in sessions {
             line!(out, "\t{session}");
         }
@@ -328,7 +324,7 @@ fn watches_by_session(status: &Status) -> String {
         paths.sort_unstable();
         line!(out, "{session}");
         for path in paths {
-            line!(out, "\t{path}");
+            out.extend(["\t", path, "\n"]);
         }
     }
     line!(out, "");
@@ -338,10 +334,10 @@ fn watches_by_session(status: &Status) -> String {
 fn dump(status: &Status) -> String {
     let mut out = String::new();
     line!(out, "SessionTracker dump:");
-    let expiries: Option<Vec<(i64, String)>> = status
+    let expiries: Option<Vec<(i64, SessionId)>> = status
         .sessions
         .iter()
-        .map(|session| Some((session.expires_wall_ms?, session.id.to_string())))
+        .map(|session| Some((session.expires_wall_ms?, session.id)))
         .collect();
     match expiries {
         Some(expiries) => write_expiry_groups(&mut out, "Session", expiries),
@@ -362,7 +358,7 @@ fn dump(status: &Status) -> String {
     for (session, paths) in &status.ephemerals {
         line!(out, "{session}:");
         for path in paths {
-            line!(out, "\t{path}");
+            out.extend(["\t", path, "\n"]);
         }
     }
 
@@ -372,10 +368,8 @@ fn dump(status: &Status) -> String {
             .session
             .as_ref()
             .map_or(SessionId::NONE, |session| session.id);
-        let text = format!(
-            "ip: {} sessionId: {session}",
-            format_address(connection.peer)
-        );
+        let address = JavaAddress(connection.peer);
+        let text = fmt::from_fn(move |out| write!(out, "ip: /{address} sessionId: {session}"));
         (connection.expires_wall_ms, text)
     });
     write_expiry_groups(&mut out, "Connections", connections.collect());
@@ -383,9 +377,9 @@ fn dump(status: &Status) -> String {
 }
 
 /// Writes sessions or connections, grouped by expiry time.
-fn write_expiry_groups(out: &mut String, title: &str, entries: Vec<(i64, String)>) {
+fn write_expiry_groups(out: &mut String, title: &str, entries: Vec<(i64, impl Display)>) {
     let count = entries.len();
-    let mut groups: BTreeMap<i64, Vec<String>> = BTreeMap::new();
+    let mut groups: BTreeMap<i64, Vec<_>> = BTreeMap::new();
     for (wall_ms, text) in entries {
         groups.entry(wall_ms).or_default().push(text);
     }

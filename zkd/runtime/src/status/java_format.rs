@@ -1,9 +1,34 @@
-//! Formats numbers and dates as Java does.
+//! Formats numbers, dates and addresses as Java does.
+
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
 
 use ::time::OffsetDateTime;
+use serde::{Serialize, Serializer};
+use zkd_config::canonical_host;
 
 /// Length in seconds of 400 Gregorian years, after which dates and weekdays repeat.
 const CYCLE_SECONDS: i64 = 146_097 * 86_400;
+
+/// An address, formatted like Java's `InetSocketAddress` after the slash: `127.0.0.1:40676`,
+/// `[0:0:0:0:0:0:0:1]:40677`.
+pub(super) struct JavaAddress(pub(super) SocketAddr);
+
+impl fmt::Display for JavaAddress {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let port = self.0.port();
+        match self.0.ip().to_canonical() {
+            IpAddr::V4(ip) => write!(out, "{ip}:{port}"),
+            IpAddr::V6(ip) => write!(out, "[{}]:{port}", canonical_host(&ip.to_string())),
+        }
+    }
+}
+
+impl Serialize for JavaAddress {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
 
 /// Formats a mean as Apache does: rounded to four decimals, then like `Double.toString`. Examples:
 /// `0.0`, `14.6667`, `5.0E-4`, `1.23456789E7`.

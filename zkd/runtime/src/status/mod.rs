@@ -11,6 +11,7 @@
 pub mod admin;
 mod four_letter;
 mod java_format;
+mod listings;
 mod model;
 mod monitor;
 mod prometheus;
