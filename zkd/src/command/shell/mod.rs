@@ -11,6 +11,7 @@ mod output;
 mod quota;
 mod reconfig;
 mod requests;
+mod subtree;
 mod znodes;
 
 use std::ffi::OsString;

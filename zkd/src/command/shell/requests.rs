@@ -14,7 +14,8 @@ use zkd::record::proto::{
 use zkd::watch::WatchMode;
 
 use super::error::ShellError;
-use crate::command::connection::session::Session;
+use crate::command::connection::BATCH_ZNODES;
+use crate::command::connection::session::{Session, SessionError};
 
 /// Typed requests on a [`Session`].
 #[derive(Clone, Copy)]
@@ -209,6 +210,33 @@ impl TypedRequests<'_> {
         };
         let answer = self.send(OpCode::SetAcl, path, None, &|out| request.encode(out))?;
         Ok(answer.read()?)
+    }
+
+    /// Sets the ACL of many znodes. After a failure, the rest of its batch has been tried too.
+    pub(super) fn set_all_acls(
+        &self,
+        paths: &[String],
+        acl: &[Acl],
+        version: i32,
+    ) -> Result<(), ShellError> {
+        for batch in paths.chunks(BATCH_ZNODES) {
+            let writes = Vec::from_iter(batch.iter().map(|path| {
+                let request = SetAclRequest {
+                    path: path.clone(),
+                    acl: Some(acl.to_vec()),
+                    version,
+                };
+                (OpCode::SetAcl, request.to_vec())
+            }));
+            let mut responses = self.session.request_all(&writes)?.into_iter();
+            for path in batch {
+                match responses.next().ok_or(SessionError::ConnectionLoss)?.err {
+                    0 => {}
+                    err => return Err(ShellError::from_code(err, &self.session.user_path(path))),
+                }
+            }
+        }
+        Ok(())
     }
 }
 

@@ -18,7 +18,8 @@ use super::grammar::{
     AddWatch, AddWatchMode, Create, DeleteAll, Get, Ls, RemoveWatches, Set, SetAcl,
 };
 use super::output::{Output, hex_dump};
-use super::requests::{TypedRequests, join};
+use super::requests::TypedRequests;
+use super::subtree::SubtreeWalk;
 
 /// Maximum TTL in ms. It takes 40 bits of the `ephemeralOwner` field.
 const TTL_MAX: i64 = (1 << 40) - 1;
@@ -93,21 +94,18 @@ pub(super) fn ls(requests: TypedRequests<'_>, out: &mut Output, ls: &Ls) -> Shel
     out.write_escaped_line(&requests.session.user_path(&path))?;
 
     // List all children of a znode before descending into the first one.
-    let mut stack = vec![path];
     let mut errors = Vec::new();
-    while let Some(parent) = stack.pop() {
-        let children = match requests.children_or_empty(&parent, watch) {
+    for children in SubtreeWalk::new(requests, path, watch) {
+        let children = match children {
             Err(error) if error.status == ExitStatus::Failure => {
                 errors.push(error.message); // keep listing the readable znodes
                 continue;
             }
             children => children?,
         };
-        let children: Vec<String> = children.iter().map(|name| join(&parent, name)).collect();
         for child in &children {
             out.write_escaped_line(&requests.session.user_path(child))?;
         }
-        stack.extend(children.into_iter().rev());
     }
 
     if errors.is_empty() {
@@ -231,16 +229,10 @@ pub(super) fn delete_all(requests: TypedRequests<'_>, args: &DeleteAll) -> Shell
         ));
     }
 
-    let mut all = vec![top];
-    let mut at = 0;
-    while let Some(parent) = all.get(at).cloned() {
-        let children = if at == 0 {
-            requests.children(&parent, false)?.children
-        } else {
-            requests.children_or_empty(&parent, false)?
-        };
-        all.extend(children.iter().map(|name| join(&parent, name)));
-        at += 1;
+    requests.exists(&top, false)?;
+    let mut all = vec![top.clone()];
+    for children in SubtreeWalk::new(requests, top, false) {
+        all.extend(children?);
     }
 
     // Delete children before their parents.
@@ -271,12 +263,9 @@ pub(super) fn set_acl(requests: TypedRequests<'_>, out: &mut Output, set: &SetAc
     if set.stat {
         out.stat(&stat)?;
     }
-    let mut stack = if set.recursive { vec![top] } else { Vec::new() };
-    while let Some(parent) = stack.pop() {
-        for name in requests.children_or_empty(&parent, false)? {
-            let child = join(&parent, &name);
-            requests.set_acl(&child, &acl, set.version)?;
-            stack.push(child);
+    if set.recursive {
+        for children in SubtreeWalk::new(requests, top, false) {
+            requests.set_all_acls(&children?, &acl, set.version)?;
         }
     }
     Ok(())
