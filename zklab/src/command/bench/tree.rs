@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use zklab_base::error::{ErrorContext as _, Exit, LabError};
+use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_base::id::NodeId;
 use zklab_bench::{BenchPlan, Milestone, ResourceUsage, Workload, usage};
 
@@ -268,12 +268,11 @@ fn measure_snapshots(
     })?;
 
     let taken = after.difference(&before).count();
+    round.put("snapshots", taken as f64);
     if taken == 0 {
-        return Err(LabError::new(
-            Exit::Missed,
-            format!("{} took no snapshot during the measurement", target.name),
-        )
-        .hint("increase --for"));
+        // The report keeps the other figures, and names this as a problem.
+        round.outcome = Some(outcome);
+        return Ok(());
     }
 
     let deadline = Instant::now() + SNAPSHOT_TIMEOUT;
@@ -282,7 +281,6 @@ fn measure_snapshots(
         Instant::now() < deadline
     });
 
-    round.put("snapshots", taken as f64);
     round.put("pause", outcome.latency.max_us);
     round.put(
         "pause_extra",

@@ -250,6 +250,13 @@ impl BenchReport {
                     ));
                 }
 
+                if round.figures.get("snapshots") == Some(&0.0) {
+                    all.push(format!(
+                        "{} took no snapshot during the measurement; increase --for",
+                        side.name
+                    ));
+                }
+
                 if let Some(stats) = &round.bystanders
                     && (stats.late > 0 || stats.lost > 0)
                 {
@@ -466,6 +473,15 @@ mod tests {
             side("c", &[(10.0, 10.0), (10.0, 10.0), (25.0, 10.0)]),
         ];
         BenchReport::new("writes".to_owned(), Vec::new(), kinds, sides)
+    }
+
+    #[test]
+    fn round_without_a_snapshot_is_a_problem() {
+        for (snapshots, exit) in [(0.0, Exit::Missed), (1.0, Exit::Ok)] {
+            let mut report = report();
+            report.sides[0].rounds[1].put("snapshots", snapshots);
+            assert_eq!(report.exit(), exit);
+        }
     }
 
     #[test]
