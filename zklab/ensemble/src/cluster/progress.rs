@@ -16,7 +16,6 @@ use zklab_base::time_text::format_ms;
 use super::{Ensemble, ServerStart};
 use crate::node::descendants;
 use crate::node::process::ProcessHandle;
-use zklab_base::time_text::format_ms;
 
 /// Time for which a server's program may show no progress while it starts.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
