@@ -30,8 +30,8 @@ use crate::spec::private;
 
 /// Hidden subcommand that runs a [`Watchdog`]. Its argument is the value of the run's marker.
 pub const WATCHDOG: &str = "__watchdog";
-/// Time for which an `exec` step without a limit may print nothing.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Default of `within`. Output is no sign of progress, because a loop of retries has some too.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time between SIGTERM and SIGKILL for a program that has timed out.
 const SIGTERM_GRACE: Duration = Duration::from_secs(2);
 
@@ -118,16 +118,16 @@ impl ProgramRunner {
         let _watchdog = self.start_watchdog();
 
         let (end, succeeded) = match self.spawn_shell(text, &log) {
-            Ok(child) => match (wait_or_kill(child, within, &log).await, within) {
+            Ok(child) => match (
+                wait_or_kill(child, within.unwrap_or(DEFAULT_TIMEOUT)).await,
+                within,
+            ) {
                 (Some(status), _) => (ExitReason::from(status).to_string(), status.success()),
                 (None, Some(within)) => (describe_timeout(within), false),
-                (None, None) => (
-                    format!(
-                        "{} without output; `within` sets a limit",
-                        describe_timeout(SILENCE_TIMEOUT)
-                    ),
-                    false,
-                ),
+                (None, None) => {
+                    let end = describe_timeout(DEFAULT_TIMEOUT);
+                    (format!("{end}; `within` allows more"), false)
+                }
             },
             Err(error) => (format!("failed to start: {error}"), false),
         };
@@ -193,26 +193,9 @@ impl ProgramRunner {
 }
 
 /// Waits for a process group leader to exit. On timeout, terminates the group and returns `None`.
-/// Without `within`, the time starts again whenever `log` grows.
-async fn wait_or_kill(
-    mut child: Child,
-    within: Option<Duration>,
-    log: &Path,
-) -> Option<ExitStatus> {
-    loop {
-        let output = log.metadata().and_then(|file| file.modified()).ok();
-        let silence = output
-            .and_then(|time| time.elapsed().ok())
-            .unwrap_or_default();
-        let left = within.unwrap_or(SILENCE_TIMEOUT.saturating_sub(silence));
-        if let Ok(status) = timeout(left, child.wait()).await {
-            return status.ok();
-        }
-
-        let has_printed = log.metadata().and_then(|file| file.modified()).ok() != output;
-        if within.is_some() || !has_printed {
-            break;
-        }
+async fn wait_or_kill(mut child: Child, within: Duration) -> Option<ExitStatus> {
+    if let Ok(status) = timeout(within, child.wait()).await {
+        return status.ok();
     }
 
     signal_group(&child, Signal::SIGTERM);
