@@ -39,7 +39,7 @@ pub(super) fn check(facts: &RunFacts, findings: &mut Findings) {
         );
         omissions.push(Omission::required(
             reason,
-            "give it your super user with --auth",
+            "give it your super user with --auth or --jaas",
         ));
     }
     if !found.not_serving.is_empty() {

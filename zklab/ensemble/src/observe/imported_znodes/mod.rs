@@ -137,8 +137,10 @@ impl ImportedZnodes {
         let read_count = Arc::new(AtomicUsize::new(0));
         let mut readers = JoinSet::new();
         for (node, view) in lab.reported_states() {
-            let accepts_clients =
-                view.serving && (lab.has_serving_leader() || view.state != Some(Role::Leader));
+            let is_paused = view.process.is_some_and(|process| process.is_stopped());
+            let accepts_clients = view.serving
+                && !is_paused
+                && (lab.has_serving_leader() || view.state != Some(Role::Leader));
             if accepts_clients {
                 let reading =
                     Arc::clone(self).read_server(Arc::clone(lab), node, Arc::clone(&read_count));
