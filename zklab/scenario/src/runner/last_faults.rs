@@ -73,6 +73,7 @@ impl Executor {
 
     /// Keeps the faults that are still active until the servers have had time to react: until a
     /// silence has ended a leadership, and the writes have resumed or a failover should be over.
+    /// The final heal must not be what lets a case meet its limit on the write pause.
     pub(super) async fn await_reaction(&self, since_us: u64) {
         let facts = self.current_facts().await;
         let detections_us = facts
@@ -82,6 +83,8 @@ impl Executor {
         let detection_us = detections_us
             .max()
             .unwrap_or(allowed.leader_timeout_us + self.plan.tick_us);
+        let limit_us = self.limits.write_pause_max_us();
+        let beyond_limit_us = limit_us.map_or(0, |us| us.saturating_add(detection_us));
         let steps = std::mem::take(&mut self.records().step_faults);
 
         let _activity = self
@@ -100,7 +103,7 @@ impl Executor {
             if active_us >= detection_us {
                 let writes = self.load.writes();
                 if writes > *writes_at_detection.get_or_insert(writes)
-                    || active_us >= allowed.failover_us
+                    || active_us >= allowed.failover_us.max(beyond_limit_us)
                 {
                     return;
                 }

@@ -92,6 +92,14 @@ impl Expectations {
         }
     }
 
+    /// Returns the limit `no_writes_max`, in microseconds.
+    pub(crate) fn write_pause_max_us(&self) -> Option<u64> {
+        match self.bounds.get("no_writes_max") {
+            Some(Bound::Time(us)) => Some(*us),
+            _ => None,
+        }
+    }
+
     /// Returns the maximum times of a limit for paths, such as [`TAKEOVER_MAX`], in microseconds.
     pub(crate) fn times_by_path(&self, key: &str) -> &BTreeMap<String, u64> {
         static NONE: BTreeMap<String, u64> = BTreeMap::new();
