@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use serde_json::json;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_ensemble::fault::LinkProfile;
-use zklab_ensemble::node::private_files;
+use zklab_ensemble::node::{OmittedSettings, private_files};
 use zklab_ensemble::supervisor::import::ImportSource;
 
 use super::RunDir;
@@ -23,6 +24,9 @@ use crate::spec::unpublished;
 
 /// Last line of `scenario.toml`. Without it, deleting the last tables would look like a cut.
 const END_MARK: &str = "# Keep this last line: it shows that the file is complete.\n";
+
+/// File in the private directory with the imported settings that the lab does not apply.
+const OMITTED_SETTINGS_FILE: &str = "omitted-settings.json";
 
 impl RunDir {
     /// Writes `scenario.toml`, and copies the files that the plan names.
@@ -49,6 +53,7 @@ impl RunDir {
             from.save_to(&self.path().join(&dir))?;
             *from = ImportSource { dir, logs: None };
         }
+        self.save_omitted_settings(&setup.settings.omitted)?;
         let mut private = PrivateFiles::new(self.path());
         private.save_settings(&mut setup.settings, "lab")?;
         for app in &mut setup.apps {
@@ -68,6 +73,29 @@ impl RunDir {
         self.save_step_files(&mut saved)?;
 
         self.write("scenario.toml", &(saved.to_toml() + END_MARK))
+    }
+
+    fn save_omitted_settings(&self, omitted: &OmittedSettings) -> Result<(), LabError> {
+        if *omitted == OmittedSettings::default() {
+            return Ok(());
+        }
+        self.create_private_dir()?;
+        let file = self.path().join(PRIVATE_DIR).join(OMITTED_SETTINGS_FILE);
+        private_files::write(&file, json!(omitted).to_string().as_bytes())
+            .doing(|| format!("cannot write {}", file.display()))
+    }
+
+    /// Returns the imported settings that the run's lab did not apply, but had to accept.
+    ///
+    /// # Errors
+    /// Fails if their file is damaged.
+    pub fn omitted_settings(&self) -> Result<OmittedSettings, LabError> {
+        let file = self.path().join(PRIVATE_DIR).join(OMITTED_SETTINGS_FILE);
+        if !file.exists() {
+            return Ok(OmittedSettings::default());
+        }
+        let cannot = || format!("cannot read {}", file.display());
+        serde_json::from_slice(&fs::read(&file).doing(cannot)?).doing(cannot)
     }
 
     /// Reads `scenario.toml`, with changes to its lab.

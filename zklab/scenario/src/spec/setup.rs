@@ -149,7 +149,7 @@ impl LabSetup {
                     jvm,
                     auth,
                     jaas,
-                    // Only the command that imports them validates them.
+                    // They may hold secrets, so a run keeps them in its private directory.
                     omitted: _,
                 },
             apps,

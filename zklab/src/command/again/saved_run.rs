@@ -41,7 +41,9 @@ impl SavedRun {
             return Err(LabError::usage(cause).hint(record.repro));
         }
 
+        let omitted = run_dir.omitted_settings()?;
         let scenario = run_dir.scenario_with(&|lab| {
+            lab.setup.settings.omitted.clone_from(&omitted);
             upgrade::add_servers(&mut lab.setup, &record);
             // A path as it was typed comes first, so that a moved project runs its own servers.
             if is_present(&record.server_word) {
