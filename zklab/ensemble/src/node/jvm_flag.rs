@@ -7,7 +7,9 @@ use super::public_keys::{is_public_jvm_option, is_public_setting};
 /// Starts of the flags whose value follows `=`.
 const ASSIGNING_FLAGS: [&str; 3] = ["-D", "-XX:", "--add-"];
 /// Starts of the flags whose value follows `:` or `=`, if they have one.
-const OTHER_FLAGS: [&str; 6] = ["-X", "-javaagent", "-agent", "-verbose", "-server", "-ea"];
+const OTHER_FLAGS: [&str; 5] = ["-X", "-javaagent", "-agent", "-verbose", "-ea:"];
+/// The other flags that are known.
+const PLAIN_FLAGS: [&str; 2] = ["-server", "-ea"];
 /// The flags whose size follows without a separator.
 const SIZE_FLAGS: [&str; 4] = ["-Xmx", "-Xms", "-Xmn", "-Xss"];
 
@@ -31,7 +33,7 @@ impl<'a> JvmFlag<'a> {
 
         let length = if has_start(&ASSIGNING_FLAGS) {
             end_of_name(&['='])
-        } else if has_start(&OTHER_FLAGS) {
+        } else if has_start(&OTHER_FLAGS) || PLAIN_FLAGS.contains(&word) {
             end_of_name(&[':', '='])
         } else {
             0

@@ -106,7 +106,7 @@ impl StepLog {
                 } else {
                     format!("{}: ", case.label)
                 };
-                lines.push(format!("{:>9}  {label}{activity}, for {seconds} s", "…"));
+                lines.push(format!("{:>9}  {label}{activity}, {seconds} s so far", "…"));
             }
         }
 
