@@ -477,6 +477,13 @@ fn last_fault_lasts_until_the_servers_have_reacted() {
 }
 
 #[test]
+fn final_heal_does_not_meet_the_limit_on_the_write_pause() {
+    let lines = "step = [{ do = 'kill majority' }]\nexpect = { no_writes_max = '6s' }";
+    let (code, text) = run_case(&LabFixture::new(), "", lines);
+    assert!(code != 0 && text.contains("no_writes_max"), "{text}");
+}
+
+#[test]
 fn fault_that_is_healed_early_does_not_keep_the_case_running() {
     let lines = "step = [{ do = 'pause n1', for = '1h' }, { at = '200ms', do = 'heal' }]";
     assert_not_failed(&run_case(&LabFixture::new(), "", lines));
