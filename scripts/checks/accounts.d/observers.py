@@ -13,7 +13,16 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Self
 
-from clients import CREATE, Address, PipeliningClient, Wait, buffer, handshake, receive, set_request
+from clients import (
+    CREATE,
+    Address,
+    PipeliningClient,
+    Wait,
+    buffer,
+    handshake,
+    receive,
+    set_request,
+)
 
 POLL_INTERVAL = 0.015
 WRITE_INTERVAL = 0.02
