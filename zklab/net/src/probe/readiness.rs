@@ -17,15 +17,12 @@ use tokio::time::timeout;
 use zkd_proto::client::SessionState;
 
 use super::session::{Session, SessionError};
+use crate::links::waits::PROBE_PASSWORD;
 
 /// Requested session timeout. It is short, so that an abandoned probe session expires soon.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time to wait for a server before also trying the next one.
 const NEXT_SERVER_DELAY: Duration = Duration::from_millis(200);
-
-/// Password that tells the lab's wait meter that a handshake is no client's. A server ignores the
-/// password of a new session.
-pub(crate) const PROBE_PASSWORD: &[u8; 16] = b"zklab probe only";
 
 /// Opens a session whose waits the lab does not report.
 ///

@@ -15,6 +15,7 @@ use zklab_base::clock::now_us;
 use zklab_base::event::ClientWait;
 use zklab_base::id::NodeId;
 
+pub(crate) use self::tracker::PROBE_PASSWORD;
 use self::tracker::{ConnectionId, WaitTracker};
 pub use self::tracker::{HiddenWaits, NOTABLE_WAIT_US};
 

@@ -4,7 +4,6 @@ use zkd_proto::prng::Prng;
 
 use super::tracker::LOST_SESSIONS_MAX;
 use super::*;
-use crate::probe::readiness::PROBE_PASSWORD;
 
 const SET_DATA: i32 = 5;
 const CLOSE_SESSION: i32 = -11;

@@ -12,10 +12,12 @@ use zklab_base::event::ClientWait;
 use zklab_base::id::NodeId;
 
 use super::framing::{Boundary, Framing, MessageHead};
-use crate::probe::readiness::PROBE_PASSWORD;
 
 /// Length from which a wait is reported, in microseconds. Shorter ones are ordinary latency.
 pub const NOTABLE_WAIT_US: u64 = 50_000;
+/// Password that tells that a handshake is the lab's own. A server ignores the
+/// password of a new session.
+pub(crate) const PROBE_PASSWORD: &[u8; 16] = b"zklab probe only";
 /// Maximum number of sessions without a connection that are remembered. Most never return.
 pub(super) const LOST_SESSIONS_MAX: usize = 1 << 16;
 /// First byte of a TLS connection. That of a ZooKeeper handshake is 0, and a four-letter word or an
