@@ -146,6 +146,22 @@ fn blame_host(
     overload_percent.map(|percent| format!("tasks waited for a CPU {percent} % of the time"))
 }
 
+/// Returns true if the host can have caused the failure of a step, by a delay before that failure.
+fn may_have_delayed(run: &RunEvidence, delays: &HostDelays, step: &str) -> bool {
+    if run.facts.steps.rejected.iter().any(|id| id == step) {
+        return false;
+    }
+
+    let failure = run
+        .schedule
+        .iter()
+        .rfind(|line| line.step == step && !line.ok);
+    let failed_us = failure.map_or(run.facts.end_us, |line| line.t_us);
+    delays
+        .explain_timeout(&(0..failed_us), delays.leader_timeout_us)
+        .is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -177,20 +193,4 @@ mod tests {
             assert!(!is_spoiled_by_host(&findings), "{findings:?}");
         }
     }
-}
-
-/// Returns true if the host can have caused the failure of a step, by a delay before that failure.
-fn may_have_delayed(run: &RunEvidence, delays: &HostDelays, step: &str) -> bool {
-    if run.facts.steps.rejected.iter().any(|id| id == step) {
-        return false;
-    }
-
-    let failure = run
-        .schedule
-        .iter()
-        .rfind(|line| line.step == step && !line.ok);
-    let failed_us = failure.map_or(run.facts.end_us, |line| line.t_us);
-    delays
-        .explain_timeout(&(0..failed_us), delays.leader_timeout_us)
-        .is_some()
 }
