@@ -75,6 +75,14 @@ impl Executor {
     /// silence has ended a leadership, and the writes have resumed or a failover should be over.
     /// The final heal must not be what lets a case meet its limit on the write pause.
     pub(super) async fn await_reaction(&self, since_us: u64) {
+        let steps = std::mem::take(&mut self.records().step_faults);
+        let mut observed = ObservedFaults::default();
+        observed.update(self);
+        // Reading the facts can take as long as a server stalls, which would prolong the workload.
+        if (self.last_open_fault_us(&observed, &steps, since_us)).is_none() {
+            return;
+        }
+
         let facts = self.current_facts().await;
         let detections_us = facts
             .configs()
@@ -85,13 +93,11 @@ impl Executor {
             .unwrap_or(allowed.leader_timeout_us + self.plan.tick_us);
         let limit_us = self.limits.write_pause_max_us();
         let beyond_limit_us = limit_us.map_or(0, |us| us.saturating_add(detection_us));
-        let steps = std::mem::take(&mut self.records().step_faults);
 
         let _activity = self
             .lab
             .progress
             .begin("letting the servers react to the last fault");
-        let mut observed = ObservedFaults::default();
         let mut writes_at_detection = None;
         loop {
             observed.update(self);
