@@ -31,6 +31,8 @@ LOGS = sorted(DATA.glob("version-2/log.*"))
 TRIGGER = DATA.parent.parent / "triggered"
 STARTED = time.time()
 SILENCE_SECONDS = 4
+# A stall before the steps begin would delay them, and so prolong the workload.
+TRIGGER_SET_COUNT = 250 if DEFECT == "stalls" else 40
 PASSWORDS: dict[bytes, bytes] = {}
 
 
@@ -168,7 +170,7 @@ class ProxiedConnection:
         op = frame[7]
         is_workload_set = op == SET and b"/load-" in frame
         ProxiedConnection.set_count += is_workload_set
-        if is_workload_set and ProxiedConnection.set_count == 40:
+        if is_workload_set and ProxiedConnection.set_count == TRIGGER_SET_COUNT:
             TRIGGER.touch()
             self.has_triggered = True
             if DEFECT == "freezes":
