@@ -237,14 +237,18 @@ fn no_secret_is_published_whatever_its_name() {
     }
 }
 
-#[test]
-fn run_counts_the_imported_znodes_that_a_program_changed() {
-    let lab = LabFixture::new();
+fn create_three_znodes(lab: &LabFixture) {
     lab.expect(0, "up --nodes 1 --data ./production");
     for path in ["/a", "/b", "/c"] {
         lab.expect(0, &format!("cli create {path} 1"));
     }
     lab.expect(0, "down");
+}
+
+#[test]
+fn run_counts_the_imported_znodes_that_a_program_changed() {
+    let lab = LabFixture::new();
+    create_three_znodes(&lab);
 
     let delete = format!("{} cli delete /b", env!("CARGO_BIN_EXE_zklab"));
     fs::write(
@@ -257,6 +261,65 @@ fn run_counts_the_imported_znodes_that_a_program_changed() {
         output.contains("unchanged on 1 server, 1 changed by your programs"),
         "{output}"
     );
+}
+
+#[test]
+fn run_fails_if_a_server_has_lost_imported_znodes() {
+    let lab = LabFixture::new();
+    create_three_znodes(&lab);
+    lab.expect(0, "up --nodes 1 --data ./older");
+    lab.expect(0, "cli create /a 1");
+    lab.expect(0, "down");
+
+    // At its first start, this server replaces the imported data with the older data.
+    let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let older = lab.dir().join("older/n1/data/version-2");
+    let script = format!(
+        "#!/bin/sh\ndata=$(sed -n 's/^dataDir=//p' \"$2\")\n\
+         [ -d {older:?} -a -d \"$data\" ] && rm -r \"$data/version-2\" && mv {older:?} \"$data\"\n\
+         exec {zkd:?} \"$@\"\n"
+    );
+    fs::write(lab.dir().join("lossy"), script).unwrap();
+    fs::set_permissions(lab.dir().join("lossy"), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(lab.dir().join("x.toml"), "step = [{ do = 'wait 100ms' }]").unwrap();
+
+    let run = "run x.toml -n1 --from production/n1/data --server ./lossy";
+    let output = lab.expect(1, run);
+    assert!(
+        output.contains("2 imported znodes changed without a client's request (/b is missing"),
+        "{output}"
+    );
+}
+
+#[test]
+fn run_does_not_wait_for_the_imported_znodes_of_a_paused_server() {
+    let lab = LabFixture::new();
+    create_three_znodes(&lab);
+    let scenario = "step = [{ do = 'pause n3' }]\n\
+                    final = { heal = 'core n1,n2', then = ['core serves within 60s'] }";
+    fs::write(lab.dir().join("x.toml"), scenario).unwrap();
+
+    let output = lab.expect(0, "run x.toml -n3 --from production/n1/data");
+    assert!(
+        output.contains("unchanged on 2 servers") && output.contains("n3 accepted no clients"),
+        "{output}"
+    );
+}
+
+#[test]
+fn replay_validates_the_settings_that_the_import_left_out() {
+    let lab = LabFixture::new();
+    let config = "clientPort=2181\nmetricsProvider.httpPort=7000\nmetricsProvider.className=\
+                  org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider\n";
+    fs::write(lab.dir().join("zoo.cfg"), config).unwrap();
+    fs::write(lab.dir().join("x.toml"), "step = [{ do = 'wait 100ms' }]").unwrap();
+    lab.expect(0, "run x.toml --from zoo.cfg");
+
+    let file = (lab.dir()).join("runs/last/lab-files/private/omitted-settings.json");
+    let saved = fs::read_to_string(&file).unwrap();
+    fs::write(&file, saved.replace("httpPort", "httpsPort")).unwrap();
+    let error = lab.expect(2, "replay runs/last");
+    assert!(error.contains("metricsProvider.httpsPort=7000"), "{error}");
 }
 
 #[test]
