@@ -5,12 +5,12 @@
 //! as in `log::warn!(%peer, …)`. Audit lines are the exception: they wait for the reader,
 //! because none may be lost.
 
+mod lines;
 mod log_file;
 mod panic_hook;
 mod rate_limit;
 mod stderr;
 
-use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -19,14 +19,13 @@ use parking_lot::Mutex;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::ParseError;
-use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use zkd_proto::log;
-use zkd_state::pipeline::audit;
 
+use self::lines::LineLayer;
 use self::rate_limit::{HostTriggeredMessage, RateLimiter};
-use self::stderr::{AuditWriter, NonBlockingStderr};
+use self::stderr::NonBlockingStderr;
 
 /// Interval between reports of suppressed and dropped lines.
 const SUPPRESSED_REPORT_INTERVAL: Duration = Duration::from_secs(1);
@@ -59,32 +58,11 @@ impl LoggingGuard {
             stderr: Arc::new(NonBlockingStderr::new()),
             limiter: Arc::default(),
         };
-        let audit_writer = |is_continued| {
-            let stderr = Arc::clone(&log.stderr);
-            move || AuditWriter {
-                stderr: Arc::clone(&stderr),
-                is_continued,
-            }
-        };
-        let other_lines = audit_writer(false)
-            .with_filter(|metadata| metadata.target() == "audit")
-            .or_else(Arc::clone(&log.stderr));
-        let writer = audit_writer(true)
-            .with_filter(|metadata| metadata.name() == audit::CONTINUED_EVENT)
-            .or_else(other_lines);
-        let lines = tracing_subscriber::fmt::layer()
-            .with_writer(writer)
-            // Do not report write errors on stderr: if stderr is closed, that would panic.
-            .log_internal_errors(false)
-            .with_ansi(io::stderr().is_terminal());
-
-        let rate_limit = RateLimitLayer(Arc::clone(&log.limiter));
-        let layers = tracing_subscriber::registry().with(filter).with(rate_limit);
-        if is_json {
-            layers.with(lines.json().flatten_event(true)).init();
-        } else {
-            layers.with(lines).init();
-        }
+        tracing_subscriber::registry()
+            .with(filter)
+            .with(RateLimitLayer(Arc::clone(&log.limiter)))
+            .with(LineLayer::new(&log.stderr, is_json))
+            .init();
 
         let stderr = Arc::clone(&log.stderr);
         let limiter = Arc::clone(&log.limiter);

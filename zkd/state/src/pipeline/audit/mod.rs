@@ -7,6 +7,7 @@
 mod keeper;
 mod pending;
 
+use bytes::Bytes;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::SessionId;
 use zkd_proto::jute::{DecodeError, Reader, Record};
@@ -121,10 +122,10 @@ fn audit_lines_for_result(
     session: SessionId,
     ids: &[Id],
     op: OpCode,
-    record: &[u8],
+    record: &Bytes,
     applied: &TxnResult,
 ) -> Vec<(AuditLine, Outcome)> {
-    let mut from = Reader::new(record);
+    let mut from = Reader::shared(record);
     let outcome = if applied.err == ErrorCode::Ok {
         Outcome::Success
     } else {
@@ -337,7 +338,8 @@ mod tests {
             Id::new("super", ""),
         ];
         let applied = TxnResult { err, body };
-        let lines = audit_lines_for_result(SessionId(0x10), &ids, op, record, &applied);
+        let record = Bytes::copy_from_slice(record);
+        let lines = audit_lines_for_result(SessionId(0x10), &ids, op, &record, &applied);
         lines
             .into_iter()
             .map(|(line, outcome)| line.finish(outcome))
