@@ -19,6 +19,7 @@ mod end_session;
 mod expiry;
 mod failover;
 mod health;
+mod incoming_snapshot;
 mod keep_alive;
 mod leading;
 mod learner;
@@ -41,7 +42,8 @@ mod voter_record;
 use std::sync::Arc;
 
 pub use end_session::UnsupportedByLeader;
-pub use quorum_decoder::{LinkDecoder, LinkItem, PacketBatch, SNAPSHOT_SIGNATURE};
+pub use incoming_snapshot::SNAPSHOT_SIGNATURE;
+pub use quorum_decoder::{LinkDecoder, LinkItem, PacketBatch};
 pub use recovered::RecoveredState;
 pub use restore::RestoreState;
 pub use transfer::TransferError;

@@ -5,16 +5,14 @@
 //! buffers at most one incomplete packet or znode. Apache counterpart: the reading of `leaderIs` in
 //! `Learner.syncWithLeader`.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use zkd_proto::ids::Zxid;
 use zkd_proto::jute::{DecodeError, Reader, Record};
 use zkd_proto::record::quorum::{QuorumPacket, packet};
-use zkd_state::tree::{DataTree, SnapshotLoader};
+use zkd_state::tree::DataTree;
 
+use super::incoming_snapshot::IncomingSnapshot;
 use crate::zab::wire;
-
-/// The jute string that a leader writes after a snapshot.
-pub const SNAPSHOT_SIGNATURE: &str = "BenWasHere";
 
 /// An item decoded from a quorum connection.
 #[derive(Debug)]
@@ -81,13 +79,6 @@ pub struct LinkDecoder {
     snapshot: Option<IncomingSnapshot>,
 }
 
-struct IncomingSnapshot {
-    zxid: Zxid,
-    loader: SnapshotLoader,
-    /// Set once the snapshot is complete and only the signature is missing.
-    tree: Option<Box<DataTree>>,
-}
-
 impl LinkDecoder {
     /// Creates a decoder that accepts packet payloads of up to `payload_max` bytes.
     #[must_use]
@@ -119,11 +110,7 @@ impl LinkDecoder {
         let frame = self.buffer.split_to(length).freeze();
         let packet = QuorumPacket::decode(&mut Reader::shared(&frame))?;
         if packet.kind == packet::SNAP {
-            self.snapshot = Some(IncomingSnapshot {
-                zxid: packet.zxid,
-                loader: SnapshotLoader::new(),
-                tree: None,
-            });
+            self.snapshot = Some(IncomingSnapshot::new(packet.zxid));
             return self.decode_snapshot();
         }
         Ok(Some(LinkItem::Packet(packet)))
@@ -149,7 +136,7 @@ impl LinkDecoder {
     #[cfg(any(test, feature = "sim"))]
     pub fn skip_superseded_acks(&mut self) {
         while !self.in_snapshot() && starts_with_superseded_ack(&self.buffer) {
-            self.buffer.advance(ACK_BYTES);
+            bytes::Buf::advance(&mut self.buffer, ACK_BYTES);
         }
     }
 
@@ -160,36 +147,13 @@ impl LinkDecoder {
     }
 
     fn decode_snapshot(&mut self) -> Result<Option<LinkItem>, DecodeError> {
-        let Some(loading) = &mut self.snapshot else {
+        let Some(snapshot) = &mut self.snapshot else {
             return Ok(None);
         };
-
-        if loading.tree.is_none() {
-            let progress = loading.loader.feed(&self.buffer)?;
-            self.buffer.advance(progress.consumed);
-            if !progress.done {
-                return Ok(None);
-            }
-            let loader = std::mem::take(&mut loading.loader);
-            loading.tree = Some(Box::new(loader.finish()?));
-        }
-
-        let length = 4 + SNAPSHOT_SIGNATURE.len();
-        if self.buffer.len() < length {
+        let Some((zxid, tree)) = snapshot.decode(&mut self.buffer)? else {
             return Ok(None);
-        }
-        let mut reader = Reader::new(&self.buffer[..length]);
-        if reader.string("snapshot signature")? != SNAPSHOT_SIGNATURE {
-            return Err(DecodeError::Value {
-                what: "snapshot signature",
-                value: 0,
-            });
-        }
-        self.buffer.advance(length);
-
-        let IncomingSnapshot { zxid, tree, .. } =
-            self.snapshot.take().expect("a snapshot is being read");
-        let tree = tree.expect("the body was complete before the signature was read");
+        };
+        self.snapshot = None;
         Ok(Some(LinkItem::Snapshot(zxid, tree)))
     }
 }
@@ -201,6 +165,7 @@ mod tests {
     use zkd_state::tree::SnapshotCursor;
 
     use super::*;
+    use crate::peer::SNAPSHOT_SIGNATURE;
 
     /// Returns random packets, some of which are followed by a SNAP. Their zxids differ by `step`.
     fn random_stream(prng: &mut Prng, step: i64) -> Vec<u8> {
