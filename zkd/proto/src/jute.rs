@@ -121,7 +121,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn to_bytes(&self, part: &'a [u8]) -> Bytes {
+    /// Returns a `part` of the input as [`Bytes`], without copying if the input is shared.
+    pub(crate) fn to_bytes(&self, part: &'a [u8]) -> Bytes {
         self.backing_buffer.map_or_else(
             || Bytes::copy_from_slice(part),
             |buffer| buffer.slice_ref(part),
@@ -208,11 +209,18 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// If the length is invalid or the input is too short.
     pub fn buffer(&mut self, what: &'static str) -> Result<Option<Bytes>, DecodeError> {
+        Ok(self.slice(what)?.map(|part| self.to_bytes(part)))
+    }
+
+    /// Reads a buffer like [`Self::buffer`], but borrows it from the input.
+    ///
+    /// # Errors
+    /// If the length is invalid or the input is too short.
+    #[inline]
+    pub fn slice(&mut self, what: &'static str) -> Result<Option<&'a [u8]>, DecodeError> {
         match self.length(what)? {
             None => Ok(None),
-            Some(length) => self
-                .take(length, what)
-                .map(|part| Some(self.to_bytes(part))),
+            Some(length) => self.take(length, what).map(Some),
         }
     }
 

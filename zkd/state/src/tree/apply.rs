@@ -12,11 +12,13 @@ use std::sync::Arc;
 
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::Zxid;
-use zkd_proto::jute::{DecodeError, Reader, Record};
+use zkd_proto::jute::{Reader, Record};
 use zkd_proto::planted::{self, Planted};
 use zkd_proto::record::data::{Acl, Stat, StatPersisted};
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::txn::{MultiOp, SetAclTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::record::txn::{
+    CreateRef, CreatedKind, MultiOpRef, TxnHeader, TxnRecord, TxnRecordRef, TxnRef,
+};
 use zkd_proto::watch::EventKind;
 
 use super::{DataTree, EphemeralKind, ROOT, byte_count, digest};
@@ -79,30 +81,30 @@ impl TxnResult {
     }
 }
 
-/// Fields common to the create, createContainer and createTTL transactions.
-struct CreateArgs<'a> {
-    path: &'a str,
-    data: Option<&'a [u8]>,
-    acl: Option<&'a [Acl]>,
-    owner: i64,
-    parent_cversion: i32,
-}
-
 impl DataTree {
+    /// Applies an owned transaction, as [`Self::apply_ref`] does.
+    pub fn apply(&mut self, record: &TxnRecord, sink: &mut impl TriggerSink) -> TxnResult {
+        self.apply_ref(&record.to_ref(), sink)
+    }
+
     /// Applies a transaction and advances [`Self::last_processed_zxid`] to its zxid. That zxid
     /// never decreases.
-    pub fn apply(&mut self, record: &TxnRecord, sink: &mut impl TriggerSink) -> TxnResult {
+    pub fn apply_ref(
+        &mut self,
+        record: &TxnRecordRef<'_>,
+        sink: &mut impl TriggerSink,
+    ) -> TxnResult {
         let header = &record.header;
         let applied = match &record.txn {
-            Txn::CreateSession(t) => {
+            TxnRef::CreateSession(t) => {
                 self.sessions.insert(header.client_id, t.timeout_ms);
                 TxnResult::ok(TxnResultBody::None)
             }
-            Txn::CloseSession(t) => {
-                self.close_session(header, t.paths.as_deref(), sink);
+            TxnRef::CloseSession { paths } => {
+                self.close_session(header, paths.as_deref(), sink);
                 TxnResult::ok(TxnResultBody::None)
             }
-            Txn::Multi(t) => self.apply_multi(header, &t.ops, sink),
+            TxnRef::Multi(ops) => self.apply_multi(header, ops, sink),
             single => self.apply_single(header, header.kind, single, sink),
         };
         self.last_processed_zxid = self.last_processed_zxid.max(header.zxid);
@@ -127,58 +129,26 @@ impl DataTree {
         &mut self,
         header: &TxnHeader,
         kind: i32,
-        txn: &Txn,
+        txn: &TxnRef<'_>,
         sink: &mut impl TriggerSink,
     ) -> TxnResult {
         let result = match txn {
-            Txn::Create(txn) => self.create(
-                header,
-                kind,
-                &CreateArgs {
-                    path: &txn.path,
-                    data: txn.data.as_deref(),
-                    acl: txn.acl.as_deref(),
-                    owner: if txn.ephemeral { header.client_id.0 } else { 0 },
-                    parent_cversion: txn.parent_cversion,
-                },
-                sink,
-            ),
-            Txn::CreateTtl(txn) => {
-                let create = CreateArgs {
-                    path: &txn.path,
-                    data: txn.data.as_deref(),
-                    acl: txn.acl.as_deref(),
-                    owner: EphemeralKind::Ttl(txn.ttl).to_stored_owner(),
-                    parent_cversion: txn.parent_cversion,
-                };
-                let created = self.create(header, kind, &create, sink);
-                if created.is_ok() {
-                    sink.see_ttl_node(true);
-                }
-                created
-            }
-            Txn::CreateContainer(txn) => self.create(
-                header,
-                kind,
-                &CreateArgs {
-                    path: &txn.path,
-                    data: txn.data.as_deref(),
-                    acl: txn.acl.as_deref(),
-                    owner: EphemeralKind::Container.to_stored_owner(),
-                    parent_cversion: txn.parent_cversion,
-                },
-                sink,
-            ),
-            Txn::Delete(txn) => self
-                .delete(header.zxid, &txn.path, sink)
+            TxnRef::Create(create) => self.create(header, kind, create, sink),
+            TxnRef::Delete { path } => self
+                .delete(header.zxid, path, sink)
                 .map(|()| TxnResultBody::None),
-            Txn::SetData(txn) => self.set_data(header, txn, sink),
-            Txn::SetAcl(txn) => self.set_acl(txn),
-            Txn::Error(txn) => Err(error_code(txn.code)),
+            TxnRef::SetData {
+                path,
+                data,
+                version,
+            } => self.set_data(header, path, *data, *version, sink),
+            TxnRef::SetAcl { path, acl, version } => self.set_acl(path, acl.as_deref(), *version),
+            TxnRef::Error(txn) => Err(error_code(txn.code)),
             // A check changes nothing. The other types are invalid inside a multi and are ignored.
-            Txn::Check(_) | Txn::CreateSession(_) | Txn::CloseSession(_) | Txn::Multi(_) => {
-                Ok(TxnResultBody::None)
-            }
+            TxnRef::Check { .. }
+            | TxnRef::CreateSession(_)
+            | TxnRef::CloseSession { .. }
+            | TxnRef::Multi(_) => Ok(TxnResultBody::None),
         };
 
         result.map_or_else(TxnResult::failed, TxnResult::ok)
@@ -188,7 +158,7 @@ impl DataTree {
     fn apply_multi(
         &mut self,
         header: &TxnHeader,
-        ops: &[MultiOp],
+        ops: &[MultiOpRef<'_>],
         sink: &mut impl TriggerSink,
     ) -> TxnResult {
         let error = OpCode::Error.code();
@@ -199,7 +169,8 @@ impl DataTree {
             return failed_multi(ops);
         }
 
-        let Ok(txns) = ops.iter().map(decode_op).collect::<Result<Vec<_>, _>>() else {
+        let txns = ops.iter().map(MultiOpRef::body);
+        let Ok(txns) = txns.collect::<Result<Vec<_>, _>>() else {
             // No leader proposes this. Fail the whole multi, so that all servers stay identical.
             return TxnResult::failed(ErrorCode::MarshallingError);
         };
@@ -224,10 +195,10 @@ impl DataTree {
         &mut self,
         header: &TxnHeader,
         kind: i32,
-        create: &CreateArgs<'_>,
+        create: &CreateRef<'_>,
         sink: &mut impl TriggerSink,
     ) -> Result<TxnResultBody, ErrorCode> {
-        let path = create.path;
+        let path = &*create.path;
         let (parent_path, parent, name) = self.resolve_parent(path).ok_or(ErrorCode::NoNode)?;
         if name.is_empty() {
             return Err(ErrorCode::NodeExists); // the root; `Prep` rejects any other empty name
@@ -248,28 +219,37 @@ impl DataTree {
 
         if let Some(id) = self.arena.child(parent, name.as_bytes()) {
             // Replay over a fuzzy snapshot, which may lack the znode's ACL (ZOOKEEPER-4846).
-            let acl = self.acls.acquire(create.acl);
+            let acl = self.acls.acquire(create.acl.as_deref());
             self.preserve(id);
             let old = std::mem::replace(&mut self.arena.get_mut(id).acl, acl);
             self.acls.release(old);
             return Err(ErrorCode::NodeExists);
         }
 
+        let ephemeral_owner = match create.kind {
+            CreatedKind::Persistent => 0,
+            CreatedKind::Ephemeral => header.client_id.0,
+            CreatedKind::Container => EphemeralKind::Container.to_stored_owner(),
+            CreatedKind::Ttl(ttl_ms) => EphemeralKind::Ttl(ttl_ms).to_stored_owner(),
+        };
         let stat = StatPersisted {
             czxid: header.zxid,
             mzxid: header.zxid,
             ctime: header.time,
             mtime: header.time,
             pzxid: header.zxid,
-            ephemeral_owner: create.owner,
+            ephemeral_owner,
             ..StatPersisted::default()
         };
-        let acl = self.acls.acquire(create.acl);
+        let acl = self.acls.acquire(create.acl.as_deref());
         let id = self.attach(parent, name, path, create.data, stat, acl);
         self.update_quotas_on_create(parent_path, name, path, byte_count(create.data));
 
         sink.trigger(EventKind::Created, path, self.acls.get(acl), header.zxid);
         self.trigger_parent_child_watch(parent, parent_path, header.zxid, sink);
+        if matches!(create.kind, CreatedKind::Ttl(_)) {
+            sink.see_ttl_node(true);
+        }
 
         let path = path.to_owned();
         Ok(if kind == OpCode::Create.code() {
@@ -339,13 +319,13 @@ impl DataTree {
     fn set_data(
         &mut self,
         header: &TxnHeader,
-        txn: &SetDataTxn,
+        path: &str,
+        data: Option<&[u8]>,
+        version: i32,
         sink: &mut impl TriggerSink,
     ) -> Result<TxnResultBody, ErrorCode> {
-        let path = txn.path.as_str();
         let id = self.arena.lookup(path).ok_or(ErrorCode::NoNode)?;
 
-        let data = txn.data.as_deref();
         let size_delta = byte_count(data) - byte_count(self.arena.data(id));
         let is_in_digest = digest::is_included_in_digest(path);
         let before = self.arena.get(id).digest();
@@ -356,7 +336,7 @@ impl DataTree {
         node.set_stat(&StatPersisted {
             mtime: header.time,
             mzxid: header.zxid,
-            version: txn.version,
+            version,
             ..node.stat()
         });
 
@@ -379,13 +359,18 @@ impl DataTree {
         Ok(TxnResultBody::Stat(stat))
     }
 
-    fn set_acl(&mut self, txn: &SetAclTxn) -> Result<TxnResultBody, ErrorCode> {
-        let id = self.arena.lookup(&txn.path).ok_or(ErrorCode::NoNode)?;
-        let acl = self.acls.acquire(txn.acl.as_deref());
+    fn set_acl(
+        &mut self,
+        path: &str,
+        acl: Option<&[Acl]>,
+        version: i32,
+    ) -> Result<TxnResultBody, ErrorCode> {
+        let id = self.arena.lookup(path).ok_or(ErrorCode::NoNode)?;
+        let acl = self.acls.acquire(acl);
         self.preserve(id);
         let old = std::mem::replace(&mut self.arena.get_mut(id).acl, acl);
         self.acls.release(old);
-        self.change_stat(id, &txn.path, |stat| stat.aversion = txn.version);
+        self.change_stat(id, path, |stat| stat.aversion = version);
         Ok(TxnResultBody::Stat(self.stat_of(id)))
     }
 
@@ -424,12 +409,12 @@ impl DataTree {
 
 /// Returns the results of a failed multi: 0 before the first error, then its code, then -2. The
 /// bodies of non-error operations may contain anything, so they are not decoded.
-fn failed_multi(ops: &[MultiOp]) -> TxnResult {
+fn failed_multi(ops: &[MultiOpRef<'_>]) -> TxnResult {
     let mut first_error = ErrorCode::Ok;
     let mut results = Vec::with_capacity(ops.len());
     for op in ops {
         let err = if op.kind == OpCode::Error.code() {
-            let data = op.data.as_deref().unwrap_or_default();
+            let data = op.data.unwrap_or_default();
             let code = Reader::new(data).int("error code");
             code.map_or(ErrorCode::RuntimeInconsistency, error_code)
         } else if first_error == ErrorCode::Ok {
@@ -446,14 +431,6 @@ fn failed_multi(ops: &[MultiOp]) -> TxnResult {
         err: first_error,
         body: TxnResultBody::Multi(results),
     }
-}
-
-fn decode_op(op: &MultiOp) -> Result<Txn, DecodeError> {
-    let data = op
-        .data
-        .as_ref()
-        .ok_or(DecodeError::Null { what: "operation" })?;
-    Txn::decode(op.kind, &mut Reader::shared(data))
 }
 
 /// Converts an error code. An unknown code, from a newer ZooKeeper version, becomes

@@ -4,13 +4,16 @@
 //! an optional [`TxnDigest`]. Transactions carry absolute results (versions, times, generated
 //! names), so applying one twice gives the same tree.
 
+mod borrowed;
+
+pub use borrowed::{CreateRef, CreatedKind, MultiOpRef, TxnRecordRef, TxnRef};
 use bytes::Bytes;
 
 use super::data::Acl;
 use super::opcode::OpCode;
 use super::record;
 use crate::ids::{SessionId, Xid, Zxid};
-use crate::jute::{DecodeError, Reader, Record, Writer};
+use crate::jute::{DecodeError, Field, Reader, Record, Writer};
 
 /// Maximum size in bytes of a transaction that is accepted from a leader.
 ///
@@ -36,66 +39,6 @@ record! {
         pub kind: i32,
     }
 
-    /// Body of [`OpCode::CreateTtl`].
-    pub struct CreateTtlTxn {
-        /// The full path, including any sequence number.
-        pub path: String,
-        /// The data.
-        pub data: Option<Bytes>,
-        /// The resolved ACL.
-        pub acl: Option<Vec<Acl>>,
-        /// The parent's stored cversion after this create.
-        pub parent_cversion: i32,
-        /// Time to live in ms.
-        pub ttl: i64,
-    }
-
-    /// Body of [`OpCode::CreateContainer`].
-    pub struct CreateContainerTxn {
-        /// The full path, including any sequence number.
-        pub path: String,
-        /// The data.
-        pub data: Option<Bytes>,
-        /// The resolved ACL.
-        pub acl: Option<Vec<Acl>>,
-        /// The parent's stored cversion after this create.
-        pub parent_cversion: i32,
-    }
-
-    /// Body of [`OpCode::Delete`] and [`OpCode::DeleteContainer`].
-    pub struct DeleteTxn {
-        /// Path of the znode.
-        pub path: String,
-    }
-
-    /// Body of [`OpCode::SetData`] and [`OpCode::Reconfig`].
-    pub struct SetDataTxn {
-        /// Path of the znode.
-        pub path: String,
-        /// The data.
-        pub data: Option<Bytes>,
-        /// The znode's new version, or -1 for a reconfiguration.
-        pub version: i32,
-    }
-
-    /// Body of [`OpCode::SetAcl`].
-    pub struct SetAclTxn {
-        /// Path of the znode.
-        pub path: String,
-        /// The resolved ACL.
-        pub acl: Option<Vec<Acl>>,
-        /// The znode's new aversion.
-        pub version: i32,
-    }
-
-    /// Body of [`OpCode::Check`], inside multis.
-    pub struct CheckVersionTxn {
-        /// Path of the znode.
-        pub path: String,
-        /// The checked version plus one.
-        pub version: i32,
-    }
-
     /// Body of [`OpCode::CreateSession`].
     #[derive(Copy)]
     pub struct CreateSessionTxn {
@@ -110,21 +53,6 @@ record! {
         pub code: i32,
     }
 
-    /// One operation of a multi.
-    pub struct MultiOp {
-        /// The operation's [`OpCode`] number, or -1 for an error in a failed multi.
-        pub kind: i32,
-        /// The operation's encoded body. For type -1, only the first 4 bytes (the error code) are
-        /// meaningful.
-        pub data: Option<Bytes>,
-    }
-
-    /// Body of [`OpCode::Multi`].
-    pub struct MultiTxn {
-        /// The operations in order.
-        pub ops: Vec<MultiOp>,
-    }
-
     /// Expected digest of the data tree after a transaction.
     #[derive(Copy)]
     pub struct TxnDigest {
@@ -135,43 +63,136 @@ record! {
     }
 }
 
-/// Body of [`OpCode::Create`] and [`OpCode::Create2`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CreateTxn {
-    /// The full path, including any sequence number.
-    pub path: String,
-    /// The data.
-    pub data: Option<Bytes>,
-    /// The resolved ACL.
-    pub acl: Option<Vec<Acl>>,
-    /// Whether the znode is an ephemeral of the session in the transaction's header.
-    pub ephemeral: bool,
-    /// The parent's stored cversion after this create, or -1 in logs from before ZooKeeper 3.4,
-    /// which lack the field.
-    pub parent_cversion: i32,
+/// Declares the owned body in a variant of [`Txn`], which is named after its [`OpCode`]. The body is
+/// encoded as its fields in order, and decoded by [`TxnRef::decode`].
+macro_rules! owned_body {
+    ($($(#[$meta:meta])* pub struct $name:ident in $variant:ident {
+        $($(#[$fmeta:meta])* pub $field:ident: $type:ty,)*
+    })+) => {
+        $(
+            $(#[$meta])*
+            #[derive(Clone, Debug, PartialEq, Eq)]
+            pub struct $name {
+                $($(#[$fmeta])* pub $field: $type,)*
+            }
+
+            impl Record for $name {
+                fn encode(&self, out: &mut Writer<'_>) {
+                    $(self.$field.put(out);)*
+                }
+
+                fn decode(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+                    match Txn::decode(OpCode::$variant.code(), from)? {
+                        Txn::$variant(body) => Ok(body),
+                        _ => unreachable!("the type determines the variant"),
+                    }
+                }
+            }
+        )+
+    };
 }
 
-impl Record for CreateTxn {
+owned_body! {
+    /// Body of [`OpCode::Create`] and [`OpCode::Create2`].
+    pub struct CreateTxn in Create {
+        /// The full path, including any sequence number.
+        pub path: String,
+        /// The data.
+        pub data: Option<Bytes>,
+        /// The resolved ACL.
+        pub acl: Option<Vec<Acl>>,
+        /// Whether the znode is an ephemeral of the session in the transaction's header.
+        pub ephemeral: bool,
+        /// The parent's stored cversion after this create, or -1 in logs from before ZooKeeper 3.4,
+        /// which lack the field.
+        pub parent_cversion: i32,
+    }
+
+    /// Body of [`OpCode::CreateTtl`].
+    pub struct CreateTtlTxn in CreateTtl {
+        /// The full path, including any sequence number.
+        pub path: String,
+        /// The data.
+        pub data: Option<Bytes>,
+        /// The resolved ACL.
+        pub acl: Option<Vec<Acl>>,
+        /// The parent's stored cversion after this create.
+        pub parent_cversion: i32,
+        /// Time to live in ms.
+        pub ttl: i64,
+    }
+
+    /// Body of [`OpCode::CreateContainer`].
+    pub struct CreateContainerTxn in CreateContainer {
+        /// The full path, including any sequence number.
+        pub path: String,
+        /// The data.
+        pub data: Option<Bytes>,
+        /// The resolved ACL.
+        pub acl: Option<Vec<Acl>>,
+        /// The parent's stored cversion after this create.
+        pub parent_cversion: i32,
+    }
+
+    /// Body of [`OpCode::Delete`] and [`OpCode::DeleteContainer`].
+    pub struct DeleteTxn in Delete {
+        /// Path of the znode.
+        pub path: String,
+    }
+
+    /// Body of [`OpCode::SetData`] and [`OpCode::Reconfig`].
+    pub struct SetDataTxn in SetData {
+        /// Path of the znode.
+        pub path: String,
+        /// The data.
+        pub data: Option<Bytes>,
+        /// The znode's new version, or -1 for a reconfiguration.
+        pub version: i32,
+    }
+
+    /// Body of [`OpCode::SetAcl`].
+    pub struct SetAclTxn in SetAcl {
+        /// Path of the znode.
+        pub path: String,
+        /// The resolved ACL.
+        pub acl: Option<Vec<Acl>>,
+        /// The znode's new aversion.
+        pub version: i32,
+    }
+
+    /// Body of [`OpCode::Check`], inside multis.
+    pub struct CheckVersionTxn in Check {
+        /// Path of the znode.
+        pub path: String,
+        /// The checked version plus one.
+        pub version: i32,
+    }
+
+    /// Body of [`OpCode::Multi`].
+    pub struct MultiTxn in Multi {
+        /// The operations in order.
+        pub ops: Vec<MultiOp>,
+    }
+}
+
+/// One operation of a multi.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MultiOp {
+    /// The operation's [`OpCode`] number, or -1 for an error in a failed multi.
+    pub kind: i32,
+    /// The operation's encoded body. For type -1, only the first 4 bytes (the error code) are
+    /// meaningful.
+    pub data: Option<Bytes>,
+}
+
+impl Record for MultiOp {
     fn encode(&self, out: &mut Writer<'_>) {
-        out.string(&self.path);
+        out.int(self.kind);
         out.buffer(self.data.as_deref());
-        out.vector(self.acl.as_deref());
-        out.bool(self.ephemeral);
-        out.int(self.parent_cversion);
     }
 
     fn decode(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            path: from.string("path")?,
-            data: from.buffer("data")?,
-            acl: from.vector("acl")?,
-            ephemeral: from.bool("ephemeral")?,
-            parent_cversion: if from.is_empty() {
-                -1
-            } else {
-                from.int("parent_cversion")?
-            },
-        })
+        Ok(MultiOpRef::decode(from)?.into_owned(|part| from.to_bytes(part)))
     }
 }
 
@@ -237,53 +258,7 @@ impl Txn {
     /// # Errors
     /// If the type is unknown, the body is malformed, or a multi contains a multi.
     pub fn decode(kind: i32, from: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let unknown = DecodeError::Value {
-            what: "txn type",
-            value: i64::from(kind),
-        };
-        let Some(op) = OpCode::from_code(kind) else {
-            return Err(unknown);
-        };
-
-        Ok(match op {
-            OpCode::Create | OpCode::Create2 => Self::Create(CreateTxn::decode(from)?),
-            OpCode::CreateTtl => Self::CreateTtl(CreateTtlTxn::decode(from)?),
-            OpCode::CreateContainer => Self::CreateContainer(CreateContainerTxn::decode(from)?),
-            OpCode::Delete | OpCode::DeleteContainer => Self::Delete(DeleteTxn::decode(from)?),
-            OpCode::SetData | OpCode::Reconfig => Self::SetData(SetDataTxn::decode(from)?),
-            OpCode::SetAcl => Self::SetAcl(SetAclTxn::decode(from)?),
-            OpCode::Check => Self::Check(CheckVersionTxn::decode(from)?),
-            OpCode::CreateSession => Self::CreateSession(CreateSessionTxn::decode(from)?),
-            OpCode::CloseSession => Self::CloseSession(CloseSessionTxn {
-                paths: if Self::is_close_body_absent(from.rest()) {
-                    None
-                } else {
-                    from.vector("paths2Delete")?
-                },
-            }),
-            OpCode::Error => Self::Error(ErrorTxn::decode(from)?),
-            OpCode::Multi => {
-                let multi = MultiTxn::decode(from)?;
-                // No server creates this, and code that descends into it could exhaust its stack.
-                if multi.ops.iter().any(|op| op.kind == kind) {
-                    return Err(DecodeError::Invalid {
-                        what: "a multi inside a multi",
-                    });
-                }
-                Self::Multi(multi)
-            }
-            _ => return Err(unknown),
-        })
-    }
-}
-
-impl Txn {
-    /// Returns true if `rest` has no closeSession body: it is empty or is just a digest.
-    ///
-    /// A digest starts with version 2, which could be read as a count of 2 paths. Two valid paths
-    /// do not fit into the remaining 8 bytes, so there is no ambiguity.
-    fn is_close_body_absent(rest: &[u8]) -> bool {
-        rest.is_empty() || (rest.len() == DIGEST_LEN && rest[..4] == [0, 0, 0, 2])
+        Ok(TxnRef::decode(kind, from)?.into_owned(|part| from.to_bytes(part)))
     }
 }
 
@@ -310,21 +285,12 @@ impl Record for TxnRecord {
         }
     }
 
-    /// Decodes the header and the body. The remaining input is the digest. If it is too short for
-    /// one, it is ignored, as in Apache's `SerializeUtils.deserializeTxn`.
     fn decode(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let header = TxnHeader::decode(from)?;
-        let txn = Txn::decode(header.kind, from)?;
-        let digest = if from.rest().len() < DIGEST_LEN {
-            from.take(from.rest().len(), "digest")?;
-            None
-        } else {
-            Some(TxnDigest::decode(from)?)
-        };
+        let record = TxnRecordRef::decode(from)?;
         Ok(Self {
-            header,
-            txn,
-            digest,
+            header: record.header,
+            txn: record.txn.into_owned(|part| from.to_bytes(part)),
+            digest: record.digest,
         })
     }
 }
