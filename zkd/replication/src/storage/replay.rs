@@ -20,7 +20,7 @@ use std::io;
 use bytes::Bytes;
 use zkd_proto::ids::{Epoch, Zxid};
 use zkd_proto::jute::DecodeError;
-use zkd_proto::record::txn::{TxnDigest, TxnRecord};
+use zkd_proto::record::txn::{TxnDigest, TxnRecordRef};
 use zkd_state::tree::DataTree;
 
 use super::corruption::find_next_valid_record;
@@ -387,12 +387,13 @@ impl Replay {
                 self.suspect_gap_before_epoch(disk, logs, record.zxid)?;
             }
 
-            let digest = self.apply(&record, logs.peek_txns()).map_err(|e| {
-                let what = format!("failed to decode transaction {}: {e}", record.zxid);
-                StorageError::corrupt(&disk.path(Dir::Log, logs.file()), record.offset, what)
+            let LogRecord { zxid, txn, offset } = record;
+            let digest = self.apply(zxid, txn, logs.peek_txns()).map_err(|e| {
+                let what = format!("failed to decode transaction {zxid}: {e}");
+                StorageError::corrupt(&disk.path(Dir::Log, logs.file()), offset, what)
             })?;
             if options.digest_enabled {
-                self.compare_digest(record.zxid, digest, zkd_epoch);
+                self.compare_digest(zxid, digest, zkd_epoch);
             }
         }
         Ok(None)
@@ -447,30 +448,31 @@ impl Replay {
     /// also prefetches the znodes of the `upcoming` transactions.
     fn apply<'a>(
         &mut self,
-        record: &LogRecord,
+        zxid: Zxid,
+        txn: Bytes,
         upcoming: impl Iterator<Item = &'a [u8]>,
     ) -> Result<Option<TxnDigest>, DecodeError> {
         if self.history.replayed.is_multiple_of(PREFETCH_TXNS as u64) {
             self.history.tree.prefetch(upcoming.take(PREFETCH_TXNS));
         }
 
-        let txn = TxnRecord::from_bytes(&record.txn)?;
-        // Ignore the result: on a fuzzy tree, the znode may already exist or be gone.
-        let _applied = self.history.tree.apply(&txn, &mut ());
-        self.history.last = record.zxid;
+        let record = TxnRecordRef::from_slice(&txn)?;
+        let digest = record.digest;
+        self.history.tree.replay(&record);
+        self.history.last = zxid;
         self.history.replayed += 1;
-        self.history.replayed_bytes += record.txn.len() as u64;
+        self.history.replayed_bytes += txn.len() as u64;
 
         if self.recent_max > 0 {
-            self.recent_bytes += record.txn.len();
-            self.recent.push_back((record.zxid, record.txn.clone()));
+            self.recent_bytes += txn.len();
+            self.recent.push_back((zxid, txn));
             while self.recent.len() > self.recent_max
                 || self.recent.len() > 1 && self.recent_bytes > COMMITTED_LOG_BYTES_MAX
             {
                 self.recent_bytes -= self.recent.pop_front().map_or(0, |(_, txn)| txn.len());
             }
         }
-        Ok(txn.digest)
+        Ok(digest)
     }
 
     /// Compares the tree's digest with the expected digest in the transaction `zxid`.

@@ -32,11 +32,27 @@ pub trait TriggerSink {
 
     /// Reports that a TTL znode was created (`true`) or deleted (`false`).
     fn see_ttl_node(&mut self, _is_created: bool) {}
+
+    /// Returns false if the caller ignores the result, which then omits a created path.
+    fn needs_created_path(&self) -> bool {
+        true
+    }
 }
 
 /// Sink that discards all events.
 impl TriggerSink for () {
     fn trigger(&mut self, _kind: EventKind, _path: &str, _acl: &Arc<ParsedAcl>, _zxid: Zxid) {}
+}
+
+/// Sink of [`DataTree::replay`].
+struct ReplaySink;
+
+impl TriggerSink for ReplaySink {
+    fn trigger(&mut self, _kind: EventKind, _path: &str, _acl: &Arc<ParsedAcl>, _zxid: Zxid) {}
+
+    fn needs_created_path(&self) -> bool {
+        false
+    }
 }
 
 /// Outcome of applying a transaction, with everything that the response needs.
@@ -112,16 +128,24 @@ impl DataTree {
         applied
     }
 
+    /// Applies a logged transaction. It has no result, because no client waits for one, and in a
+    /// fuzzy tree the znode may already exist or be gone.
+    pub fn replay(&mut self, record: &TxnRecordRef<'_>) {
+        self.apply_ref(record, &mut ReplaySink);
+    }
+
     /// Loads the znodes that the encoded transactions will change into the CPU cache. The
     /// transactions may be invalid.
     pub fn prefetch<'a>(&self, txns: impl Iterator<Item = &'a [u8]>) {
-        self.arena.prefetch(txns.filter_map(|txn| {
+        let paths = txns.filter_map(|txn| {
             // Every transaction that changes one znode starts with its path.
             let mut reader = Reader::new(txn);
             TxnHeader::decode(&mut reader).ok()?;
             let length = usize::try_from(reader.int("path").ok()?).ok()?;
             reader.rest().get(..length)
-        }));
+        });
+        let parent = &self.last_parent;
+        self.arena.prefetch(paths, &parent.path, parent.id);
     }
 
     /// Applies a transaction of a type that may also appear inside a multi.
@@ -251,11 +275,12 @@ impl DataTree {
             sink.see_ttl_node(true);
         }
 
-        let path = path.to_owned();
-        Ok(if kind == OpCode::Create.code() {
-            TxnResultBody::Path(path)
+        Ok(if !sink.needs_created_path() {
+            TxnResultBody::None
+        } else if kind == OpCode::Create.code() {
+            TxnResultBody::Path(path.to_owned())
         } else {
-            TxnResultBody::PathStat(path, self.stat_of(id))
+            TxnResultBody::PathStat(path.to_owned(), self.stat_of(id))
         })
     }
 
@@ -301,7 +326,7 @@ impl DataTree {
     ///
     /// A deleted znode has children only if a fuzzy snapshot contains a later incarnation of it.
     /// Replaying the later transactions recreates them.
-    fn drop_descendants(&mut self, top: super::NodeId) {
+    pub(super) fn drop_descendants(&mut self, top: super::NodeId) {
         let mut subtree = Vec::new();
         self.arena
             .for_each_in_subtree(top, |_, id| subtree.push(id));

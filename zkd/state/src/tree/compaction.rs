@@ -28,6 +28,7 @@ impl DataTree {
         {
             work_bytes = work_bytes.saturating_sub(step.bytes.max(STEP_WORK_MIN));
             if let Some((from, to)) = step.moved {
+                self.last_parent.on_slot_vacated(from);
                 self.on_slot_filled(to, Some(from));
                 let owner = self.arena.get(to).ephemeral_owner();
                 self.index_by_owner(to, owner);

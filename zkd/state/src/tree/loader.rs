@@ -45,9 +45,6 @@ pub struct SnapshotLoader {
     /// The entries so far of the ACL that is being read.
     acl_entries: Vec<Acl>,
     pub(super) tree: Option<DataTree>,
-    /// Path and slot of the previous znode's parent, which is usually also the parent of the next
-    /// one.
-    last_parent: (String, NodeId),
     /// Znodes that wait to be indexed; used only after [`Self::split_off_decoder`].
     pub(super) pending_index: PendingIndex,
 }
@@ -149,7 +146,7 @@ impl<'a> StoredNode<'a> {
         }
         Ok(Some(Self {
             path,
-            data: read_buffer(from)?,
+            data: from.slice("data")?,
             acl_key: from.long("ACL key")?,
             stat: StatPersisted::from_array(from.array("Stat")?),
         }))
@@ -173,7 +170,6 @@ impl SnapshotLoader {
             acl_entries: Vec::new(),
             acls: AclTable::new(),
             tree: None,
-            last_parent: (String::new(), super::ROOT),
             pending_index: PendingIndex::default(),
         }
     }
@@ -310,30 +306,17 @@ impl SnapshotLoader {
             return Ok(());
         };
 
-        // Consecutive znodes usually share a parent, so try the cached one first.
-        let cached = node
-            .path
-            .rsplit_once('/')
-            .filter(|(parent, _)| *parent == self.last_parent.0);
-        let name = if let Some((_, name)) = cached {
-            name
-        } else {
-            let Some((parent, id, name)) = tree.resolve_parent(&node.path) else {
-                return Err(DecodeError::Invalid {
-                    what: "a znode before its parent",
-                });
-            };
-            parent.clone_into(&mut self.last_parent.0);
-            self.last_parent.1 = id;
-            name
+        let Some((_, parent, name)) = tree.resolve_parent(&node.path) else {
+            return Err(DecodeError::Invalid {
+                what: "a znode before its parent",
+            });
         };
-
         if name.is_empty() {
             return Err(DecodeError::Invalid {
                 what: "a znode without a name",
             });
         }
-        tree.restore_node(self.last_parent.1, name, node);
+        tree.restore_node(parent, name, node);
         Ok(())
     }
 }
@@ -421,18 +404,4 @@ fn read_count(from: &mut Reader<'_>) -> Result<i32, DecodeError> {
         });
     }
     Ok(count)
-}
-
-/// Reads a jute buffer without copying it.
-fn read_buffer<'a>(from: &mut Reader<'a>) -> Result<Option<&'a [u8]>, DecodeError> {
-    match from.int("data")? {
-        -1 => Ok(None),
-        length => {
-            let len = usize::try_from(length).map_err(|_| DecodeError::Length {
-                what: "data",
-                length,
-            })?;
-            from.take(len, "data").map(Some)
-        }
-    }
 }

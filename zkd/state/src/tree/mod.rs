@@ -69,6 +69,29 @@ pub struct DataTree {
     last_processed_zxid: Zxid,
     frozen_views: frozen::FrozenViews,
     recent_removals: child_changes::RecentRemovals,
+    last_parent: LastParent,
+}
+
+/// The result of the last [`DataTree::resolve_parent`], because consecutive creates and deletes
+/// usually have the same parent. It is reset to the root when that znode is removed or moved.
+#[derive(Debug)]
+struct LastParent {
+    /// The znode's path, which is empty for the root.
+    path: String,
+    id: NodeId,
+}
+
+impl LastParent {
+    const ROOT: Self = Self {
+        path: String::new(),
+        id: ROOT,
+    };
+
+    fn on_slot_vacated(&mut self, id: NodeId) {
+        if self.id == id {
+            *self = Self::ROOT;
+        }
+    }
 }
 
 impl Default for DataTree {
@@ -107,6 +130,7 @@ impl DataTree {
             last_processed_zxid: Zxid::ZERO,
             frozen_views: frozen::FrozenViews::default(),
             recent_removals: child_changes::RecentRemovals::default(),
+            last_parent: LastParent::ROOT,
         };
         tree.digest = tree.arena.get(ROOT).digest();
         tree
@@ -127,10 +151,14 @@ impl DataTree {
 
     /// Splits `path` into its parent's path, its parent's id and its name. The root is accepted as
     /// a parent only in the form of the empty path; otherwise `//a` would be an alias of `/a`.
-    fn resolve_parent<'a>(&self, path: &'a str) -> Option<(&'a str, NodeId, &'a str)> {
-        let (parent, name) = path.rsplit_once('/')?;
-        let id = self.arena.lookup(parent).filter(|_| parent != "/")?;
-        Some((parent, id, name))
+    fn resolve_parent<'a>(&mut self, path: &'a str) -> Option<(&'a str, NodeId, &'a str)> {
+        let slash = path.bytes().rposition(|byte| byte == b'/')?;
+        let parent = &path[..slash];
+        if parent != self.last_parent.path {
+            self.last_parent.id = self.arena.lookup(parent).filter(|_| parent != "/")?;
+            parent.clone_into(&mut self.last_parent.path);
+        }
+        Some((parent, self.last_parent.id, &path[slash + 1..]))
     }
 
     /// Adds a new child to `parent`, and updates the digest, the size and the indexes.
@@ -168,6 +196,7 @@ impl DataTree {
         self.unindex_by_owner(id, owner);
         let child_count = self.arena.get(self.arena.parent(id)).child_count();
         self.recent_removals.note(path, child_count as usize);
+        self.last_parent.on_slot_vacated(id);
         self.arena.remove(id);
     }
 
@@ -834,5 +863,33 @@ pub(crate) mod tests {
         assert_eq!(listed(&tree), 2, "the ACLs of /a and of the config znode");
         delete(&mut tree, "/a");
         assert_eq!(listed(&tree), 1);
+    }
+
+    #[test]
+    fn the_last_parent_is_forgotten_when_its_slot_is_reused() {
+        let mut tree = DataTree::new();
+        create(&mut tree, "/a", b"");
+        create(&mut tree, "/a/b", b"");
+        create(&mut tree, "/a/b/c", b"");
+        // This removes `/a/b` without resolving another parent.
+        tree.drop_descendants(tree.arena.lookup("/a").unwrap());
+
+        let applied = apply(&mut tree, OpCode::Create, create_txn("/a/b/d", b"", false));
+        assert_eq!(applied.err, ErrorCode::NoNode);
+    }
+
+    #[test]
+    fn the_last_parent_is_forgotten_when_compaction_moves_it() {
+        let mut tree = DataTree::new();
+        let paths = Vec::from_iter((0..20_000).map(|number| format!("/{number}")));
+        paths.iter().for_each(|path| create(&mut tree, path, b""));
+        create(&mut tree, "/parent", b"");
+        paths.iter().for_each(|path| delete(&mut tree, path));
+
+        let (_, old_id, _) = tree.resolve_parent("/parent/child").unwrap();
+        tree.compact(usize::MAX);
+        assert_ne!(tree.arena.lookup("/parent"), Some(old_id));
+        create(&mut tree, "/parent/child", b"");
+        assert!(tree.node("/parent/child").is_some());
     }
 }

@@ -21,18 +21,27 @@ struct PartialLookup<'a> {
 }
 
 impl Arena {
-    /// Reads the memory that lookups of `paths` will need. The paths may be invalid.
-    pub(in crate::tree) fn prefetch<'a>(&self, paths: impl Iterator<Item = &'a [u8]>) {
+    /// Reads the memory that lookups or creates of `paths` will need. The paths may be invalid.
+    /// Those below `known_path` are looked up from its znode, `known_id`.
+    pub(in crate::tree) fn prefetch<'a>(
+        &self,
+        paths: impl Iterator<Item = &'a [u8]>,
+        known_path: &str,
+        known_id: NodeId,
+    ) {
         if self.live <= CACHED_NODES_MAX {
             return;
         }
 
-        let start = |path: &'a [u8]| PartialLookup {
-            id: ROOT,
-            rest: path.get(1..).unwrap_or_default(),
-            hash: 0,
+        let start = |path: &'a [u8]| {
+            let (id, rest) = match path.strip_prefix(known_path.as_bytes()) {
+                Some([b'/', rest @ ..]) => (known_id, rest),
+                _ => (ROOT, path.get(1..).unwrap_or_default()),
+            };
+            PartialLookup { id, rest, hash: 0 }
         };
         let mut lookups = Vec::from_iter(paths.map(start));
+        let mut missing_hashes = Vec::with_capacity(lookups.len());
 
         while !lookups.is_empty() {
             for lookup in &mut lookups {
@@ -44,7 +53,11 @@ impl Arena {
             // Names are not compared, because a collision only loads the wrong znode.
             lookups.retain_mut(|PartialLookup { id, hash, .. }| {
                 let found = self.shards[shard(*hash)].find(widen_hash(*hash), |e| e.hash == *hash);
-                found.inspect(|entry| *id = entry.id).is_some()
+                match found {
+                    Some(entry) => *id = entry.id,
+                    None => missing_hashes.push(*hash),
+                }
+                found.is_some()
             });
 
             for lookup in &lookups {
@@ -57,6 +70,22 @@ impl Arena {
 
             lookups.retain(|lookup| !lookup.rest.is_empty());
         }
+
+        for hash in missing_hashes {
+            self.prefetch_free_bucket(hash);
+        }
+    }
+
+    /// Reads an index entry that probably shares a cache line with the bucket that a new entry with
+    /// `hash` will fill. A failed lookup reads only the table's control bytes.
+    ///
+    /// hashbrown takes the first free bucket from the one that the low bits of the hash select. If
+    /// that changes, this function merely has no benefit.
+    fn prefetch_free_bucket(&self, hash: u32) {
+        let shard = &self.shards[shard(hash)];
+        let first = widen_hash(hash) as usize & (shard.num_buckets() - 1);
+        let neighbor = (first..first + 4).find_map(|bucket| shard.get_bucket(bucket));
+        black_box(neighbor.copied());
     }
 }
 
@@ -74,7 +103,7 @@ mod tests {
             arena.insert(ROOT, &number.to_string(), None, &stat, 0);
         }
         let mut paths = [&b""[..], b"/", b"//", b"/7", b"/7/", b"/7/8/9", b"\xff\xff"].into_iter();
-        arena.prefetch(&mut paths);
+        arena.prefetch(&mut paths, "/7", arena.lookup("/7").unwrap());
         assert_eq!(paths.len(), 0);
     }
 }
