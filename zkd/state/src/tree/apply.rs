@@ -352,24 +352,18 @@ impl DataTree {
         let id = self.arena.lookup(path).ok_or(ErrorCode::NoNode)?;
 
         let size_delta = byte_count(data) - byte_count(self.arena.data(id));
-        let is_in_digest = digest::is_included_in_digest(path);
-        let before = self.arena.get(id).digest();
 
         self.preserve(id);
         self.arena.set_data(id, data);
         let node = self.arena.get_mut(id);
-        node.set_stat(&StatPersisted {
+        let stat = StatPersisted {
             mtime: header.time,
             mzxid: header.zxid,
             version,
             ..node.stat()
-        });
-
-        if is_in_digest {
-            node.crc = digest::path_data_crc(path, data);
-            let after = node.digest();
-            self.digest = self.digest.wrapping_sub(before).wrapping_add(after);
-        }
+        };
+        node.set_stat(&stat);
+        self.set_crc(id, digest::node_crc(path, data, &stat));
         self.data_size += size_delta;
 
         let stat = self.stat_of(id);

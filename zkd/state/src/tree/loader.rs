@@ -17,7 +17,7 @@ use zkd_proto::record::data::{Acl, StatPersisted};
 
 use super::acl::AclTable;
 use super::arena::{NodeId, PendingIndex};
-use super::{DataTree, byte_count};
+use super::{DataTree, byte_count, digest};
 use crate::auth::ACL_ENTRIES_MAX;
 
 /// Maximum size in bytes of one record. No server accepts a request this large, so a longer record
@@ -353,16 +353,8 @@ impl DataTree {
         self.data_size += byte_count(node.data) - byte_count(self.arena.data(id));
         self.arena.set_data(id, node.data);
         self.arena.czxid_max = self.arena.czxid_max.max(node.stat.czxid);
-        let counted = super::digest::is_included_in_digest(&node.path);
-        let slot = self.arena.get_mut(id);
-        if counted {
-            self.digest = self.digest.wrapping_sub(slot.digest());
-            slot.crc = super::digest::path_data_crc(&node.path, node.data);
-        }
-        slot.set_stat(&node.stat);
-        if counted {
-            self.digest = self.digest.wrapping_add(slot.digest());
-        }
+        self.arena.get_mut(id).set_stat(&node.stat);
+        self.set_crc(id, digest::node_crc(&node.path, node.data, &node.stat));
     }
 }
 

@@ -173,11 +173,7 @@ impl DataTree {
     ) -> NodeId {
         let id = self.arena.insert(parent, name, data, &stat, acl);
         self.on_slot_filled(id, None);
-        if digest::is_included_in_digest(path) {
-            let node = self.arena.get_mut(id);
-            node.crc = digest::path_data_crc(path, data);
-            self.digest = self.digest.wrapping_add(node.digest());
-        }
+        self.set_crc(id, digest::node_crc(path, data, &stat));
         self.data_size += path.len() as i64 + byte_count(data);
         self.index_by_owner(id, stat.ephemeral_owner);
         id
@@ -188,9 +184,7 @@ impl DataTree {
     fn detach(&mut self, id: NodeId, path: &str) {
         self.preserve(id);
         let node = self.arena.get(id);
-        if digest::is_included_in_digest(path) {
-            self.digest = self.digest.wrapping_sub(node.digest());
-        }
+        self.digest = self.digest.wrapping_sub(node.digest());
         let owner = node.ephemeral_owner();
         self.data_size -= path.len() as i64 + byte_count(self.arena.data(id));
         self.unindex_by_owner(id, owner);
@@ -241,18 +235,20 @@ impl DataTree {
     fn change_stat(&mut self, id: NodeId, path: &str, change: impl FnOnce(&mut StatPersisted)) {
         self.preserve(id);
         let node = self.arena.get_mut(id);
-        let counted = digest::is_included_in_digest(path);
-        let mut stat = node.stat();
-        if counted {
-            let before = digest::stat_digest(node.crc, &stat);
-            self.digest = self.digest.wrapping_sub(before);
+        let old = node.stat();
+        let mut new = old;
+        change(&mut new);
+        node.set_stat(&new);
+        if digest::is_included_in_digest(path) {
+            let crc = digest::crc_after_stat_change(node.crc, &old, &new);
+            self.set_crc(id, crc);
         }
-        change(&mut stat);
-        if counted {
-            let after = digest::stat_digest(node.crc, &stat);
-            self.digest = self.digest.wrapping_add(after);
-        }
-        node.set_stat(&stat);
+    }
+
+    /// Replaces a znode's contribution to the digest.
+    fn set_crc(&mut self, id: NodeId, crc: u32) {
+        let old = std::mem::replace(&mut self.arena.get_mut(id).crc, crc);
+        self.digest = self.digest.wrapping_add(i64::from(crc) - i64::from(old));
     }
 
     fn add_config_node(&mut self) -> Option<NodeId> {
@@ -567,11 +563,17 @@ impl<'a> NodeRef<'a> {
         EphemeralKind::of(self.ephemeral_owner())
     }
 
-    /// Returns the cached CRC of the path and data, for [`digest::stat_digest`]. It is valid only
-    /// for znodes that are included in the digest.
+    /// Returns the znode's contribution to the tree's digest.
+    pub(crate) fn digest(self) -> i64 {
+        self.tree.arena.get(self.id).digest()
+    }
+
+    /// Returns the znode's [`digest::path_data_crc`] without reading its data. It is valid only for
+    /// znodes that are included in the digest.
     #[must_use]
     pub(crate) fn path_data_crc(self) -> u32 {
-        self.tree.arena.get(self.id).crc
+        let node = self.tree.arena.get(self.id);
+        digest::crc_after_stat_change(node.crc, &node.stat(), &StatPersisted::default())
     }
 }
 

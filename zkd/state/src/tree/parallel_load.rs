@@ -38,8 +38,7 @@ struct DecoderState {
     hasher: NameHasher,
     payloads: PayloadStore,
     acls: AclTable,
-    /// Amounts to add to the tree's digest and data size at the end.
-    digest_delta: i64,
+    /// Bytes to add to the tree's data size at the end.
     data_size_delta: i64,
 }
 
@@ -95,15 +94,7 @@ impl DecoderState {
         let id = self.next;
         self.next = id.checked_add(1).filter(|&next| next != NONE)?;
         let (parent, name) = self.ancestors.advance_to(&node.path, id)?;
-        let mut crc = 0;
-        if digest::is_included_in_digest(&node.path) {
-            crc = digest::path_data_crc(&node.path, node.data);
-        } else {
-            // `SnapshotLoader::insert_decoded` adds every znode to the digest, so compensate for
-            // this one.
-            let digest = digest::stat_digest(crc, &node.stat);
-            self.digest_delta = self.digest_delta.wrapping_sub(digest);
-        }
+        let crc = digest::node_crc(&node.path, node.data, &node.stat);
         self.data_size_delta += node.path.len() as i64 + byte_count(node.data);
         let payload = put_payload(&mut self.payloads, id, name, node.data);
         let acl = self.acls.acquire_key(node.acl_key);
@@ -173,7 +164,6 @@ impl SnapshotLoader {
                 hasher: tree.arena.name_hasher(),
                 payloads: std::mem::take(tree.arena.payloads_mut()),
                 acls: std::mem::replace(&mut tree.acls, AclTable::new()),
-                digest_delta: 0,
                 data_size_delta: 0,
             },
             done: false,
@@ -211,14 +201,12 @@ impl SnapshotLoader {
             next,
             payloads,
             acls,
-            digest_delta: digest,
             data_size_delta: data_size,
             ..
         } = decoder.state;
 
         *tree.arena.payloads_mut() = payloads;
         tree.acls = acls;
-        tree.digest = tree.digest.wrapping_add(digest);
         tree.data_size += data_size;
 
         tree.arena.flush_index(&mut self.pending_index);

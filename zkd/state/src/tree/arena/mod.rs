@@ -80,7 +80,7 @@ pub(super) struct Node {
     cversion: i32,
     aversion: i32,
     pub(super) acl: AclId,
-    /// Cached CRC-32 of the path and data: the part of the digest that does not depend on the Stat.
+    /// The znode's contribution to the tree's digest ([`digest::node_crc`]).
     pub(super) crc: u32,
     /// The parent's slot, or its old one during a [`Relocation`]; see [`Arena::parent`].
     parent: NodeId,
@@ -129,7 +129,7 @@ impl Arena {
             live: 0,
         };
         let root = arena.allocate("", data, NONE, root_stat, acl);
-        arena.get_mut(root).crc = digest::path_data_crc("", data);
+        arena.get_mut(root).crc = digest::node_crc("", data, root_stat);
         arena.live = 1;
         arena
     }
@@ -564,9 +564,9 @@ impl Node {
         self.child_count_and_flags & CHILDREN_MAX
     }
 
-    /// Returns the znode's contribution to the tree's digest, assuming that it is included.
+    /// Returns the znode's contribution to the tree's digest.
     pub(super) fn digest(&self) -> i64 {
-        digest::stat_digest(self.crc, &self.stat())
+        self.crc.into()
     }
 }
 

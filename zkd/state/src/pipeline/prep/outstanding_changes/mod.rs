@@ -120,7 +120,7 @@ impl PendingNodeState {
 fn state_in_tree(tree: &DataTree, path: &str) -> Option<PendingNodeState> {
     // Reads accept the empty path as the root, but writes must not.
     let node = tree.node(path).filter(|_| !path.is_empty())?;
-    let mut state = PendingNodeState {
+    Some(PendingNodeState {
         stat: node.stat_persisted(),
         child_count: i32::try_from(node.child_count()).unwrap_or(i32::MAX),
         data_len: data_len(node.data()),
@@ -130,10 +130,8 @@ fn state_in_tree(tree: &DataTree, path: &str) -> Option<PendingNodeState> {
         } else {
             PendingAcl::Unchanged
         },
-        digest_in_tree: None,
-    };
-    state.digest_in_tree = Some(state.digest(path));
-    Some(state)
+        digest_in_tree: Some(node.digest()),
+    })
 }
 
 fn data_len(data: Option<&[u8]>) -> i64 {
