@@ -3,7 +3,7 @@
 use bytes::{Buf, BytesMut};
 use zkd_proto::ids::Zxid;
 use zkd_proto::jute::{DecodeError, Reader};
-use zkd_state::tree::{DataTree, SnapshotLoader};
+use zkd_state::tree::{DataTree, StreamLoader};
 
 /// The jute string that a leader writes after a snapshot.
 pub const SNAPSHOT_SIGNATURE: &str = "BenWasHere";
@@ -11,7 +11,7 @@ pub const SNAPSHOT_SIGNATURE: &str = "BenWasHere";
 /// A snapshot that is being received from the leader.
 pub(super) struct IncomingSnapshot {
     zxid: Zxid,
-    loader: SnapshotLoader,
+    loader: StreamLoader,
     /// Set once the snapshot is complete and only the signature is missing.
     tree: Option<Box<DataTree>>,
 }
@@ -21,7 +21,7 @@ impl IncomingSnapshot {
     pub(super) fn new(zxid: Zxid) -> Self {
         Self {
             zxid,
-            loader: SnapshotLoader::new(),
+            loader: StreamLoader::default(),
             tree: None,
         }
     }

@@ -230,7 +230,7 @@ impl SnapshotLoader {
     }
 
     /// Parses one record from the front of `input` and returns its length.
-    fn read_record(&mut self, input: &[u8]) -> Result<usize, RecordError> {
+    pub(super) fn read_record(&mut self, input: &[u8]) -> Result<usize, RecordError> {
         let mut from = Reader::new(input);
         match self.phase {
             LoadPhase::SessionCount => self.phase = LoadPhase::Sessions(read_count(&mut from)?),

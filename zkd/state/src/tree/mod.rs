@@ -25,6 +25,7 @@ mod sequence;
 mod sibling_lookup;
 mod slab;
 mod snapshot;
+mod stream_load;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,6 +39,7 @@ pub use quota::{LIMITS, Quota, QuotaValues, STATS};
 pub use sequence::SequenceCounter;
 pub(crate) use sibling_lookup::SiblingLookup;
 pub use snapshot::SnapshotCursor;
+pub use stream_load::StreamLoader;
 use zkd_proto::ids::{SessionId, Zxid};
 use zkd_proto::path;
 use zkd_proto::record::data::{Acl, Stat, StatPersisted, perms};

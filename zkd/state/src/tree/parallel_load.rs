@@ -6,7 +6,8 @@
 //! [`SnapshotLoader::insert_decoded`] inserts the results into the slots and the index.
 //!
 //! Any other file is an error here, and must be read again from the start with
-//! [`SnapshotLoader::feed`]. This module starts no threads.
+//! [`SnapshotLoader::feed`]; [`super::stream_load`] handles input that cannot be read again. This
+//! module starts no threads.
 
 use zkd_proto::jute::{DecodeError, Reader};
 
@@ -49,6 +50,17 @@ pub struct DecodedNodes {
     hashes: Vec<u32>,
 }
 
+impl DecodedNodes {
+    pub(super) fn len(&self) -> usize {
+        self.nodes.len()
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.nodes.clear();
+        self.hashes.clear();
+    }
+}
+
 /// Path from the root to the most recently decoded znode.
 #[derive(Debug)]
 struct AncestorStack {
@@ -68,8 +80,7 @@ impl NodeDecoder {
         input: &[u8],
         out: &mut DecodedNodes,
     ) -> Result<LoadProgress, DecodeError> {
-        out.nodes.clear();
-        out.hashes.clear();
+        out.clear();
         let progress = self.partial.feed(input, self.done, |record| {
             let mut from = Reader::new(record);
             let node = StoredNode::decode(&mut from)?;
@@ -83,6 +94,12 @@ impl NodeDecoder {
         self.done = progress.done;
         Ok(progress)
     }
+
+    /// Appends one znode to `out`. Returns false if it is out of order; the decoder can then only be
+    /// passed to [`SnapshotLoader::rejoin_decoder`].
+    pub(super) fn try_append(&mut self, node: &StoredNode<'_>, out: &mut DecodedNodes) -> bool {
+        self.state.decode_node(node, out).is_some()
+    }
 }
 
 const IRREGULAR_ORDER: DecodeError = DecodeError::Invalid {
@@ -92,8 +109,9 @@ const IRREGULAR_ORDER: DecodeError = DecodeError::Invalid {
 impl DecoderState {
     fn decode_node(&mut self, node: &StoredNode<'_>, out: &mut DecodedNodes) -> Option<()> {
         let id = self.next;
-        self.next = id.checked_add(1).filter(|&next| next != NONE)?;
+        let next = id.checked_add(1).filter(|&next| next != NONE)?;
         let (parent, name) = self.ancestors.advance_to(&node.path, id)?;
+        self.next = next;
         let crc = digest::node_crc(&node.path, node.data, &node.stat);
         self.data_size_delta += node.path.len() as i64 + byte_count(node.data);
         let payload = put_payload(&mut self.payloads, id, name, node.data);
@@ -173,7 +191,7 @@ impl SnapshotLoader {
     /// Inserts a batch of decoded znodes. Batches must be added in file order.
     ///
     /// # Errors
-    /// If too many znodes may be duplicates.
+    /// If too many znodes may be duplicates. The batch is inserted nevertheless.
     pub fn insert_decoded(&mut self, decoded: &DecodedNodes) -> Result<(), DecodeError> {
         let tree = self.tree.as_mut().ok_or(IRREGULAR_ORDER)?;
         let first = tree.arena.next_slot();
@@ -194,7 +212,7 @@ impl SnapshotLoader {
     /// been added.
     ///
     /// # Errors
-    /// If a path appears twice in the file.
+    /// If a path appears twice in the file. The tree then has a znode for each record.
     pub fn rejoin_decoder(&mut self, decoder: NodeDecoder) -> Result<(), DecodeError> {
         let tree = self.tree.as_mut().ok_or(IRREGULAR_ORDER)?;
         let DecoderState {
