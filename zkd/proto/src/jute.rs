@@ -305,25 +305,30 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes raw bytes without a length prefix.
+    #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }
 
     /// Writes a 32-bit integer.
+    #[inline]
     pub fn int(&mut self, value: i32) {
         self.raw(&value.to_be_bytes());
     }
 
     /// Writes a 64-bit integer.
+    #[inline]
     pub fn long(&mut self, value: i64) {
         self.raw(&value.to_be_bytes());
     }
 
     /// Writes a boolean.
+    #[inline]
     pub fn bool(&mut self, value: bool) {
         self.out.push(u8::from(value));
     }
 
+    #[inline]
     fn length(&mut self, length: usize) {
         self.int(
             i32::try_from(length).expect("encoded values are below jute's 2 GiB length limit"),
@@ -331,6 +336,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes a buffer, or null for `None`.
+    #[inline]
     pub fn buffer(&mut self, value: Option<&[u8]>) {
         match value {
             None => self.int(-1),
@@ -342,6 +348,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes a string.
+    #[inline]
     pub fn string(&mut self, value: &str) {
         self.buffer(Some(value.as_bytes()));
     }

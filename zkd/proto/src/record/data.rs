@@ -106,6 +106,24 @@ impl StatPersisted {
             pzxid: Zxid(long(52)),
         }
     }
+
+    /// Encodes like [`Record::encode`](crate::jute::Record::encode), but into a fixed-size array,
+    /// which is faster when writing large snapshots.
+    #[must_use]
+    #[inline]
+    pub fn to_array(&self) -> [u8; Self::LEN] {
+        let mut bytes = [0; Self::LEN];
+        bytes[..8].copy_from_slice(&self.czxid.0.to_be_bytes());
+        bytes[8..16].copy_from_slice(&self.mzxid.0.to_be_bytes());
+        bytes[16..24].copy_from_slice(&self.ctime.to_be_bytes());
+        bytes[24..32].copy_from_slice(&self.mtime.to_be_bytes());
+        bytes[32..36].copy_from_slice(&self.version.to_be_bytes());
+        bytes[36..40].copy_from_slice(&self.cversion.to_be_bytes());
+        bytes[40..44].copy_from_slice(&self.aversion.to_be_bytes());
+        bytes[44..52].copy_from_slice(&self.ephemeral_owner.to_be_bytes());
+        bytes[52..].copy_from_slice(&self.pzxid.0.to_be_bytes());
+        bytes
+    }
 }
 
 impl Id {
@@ -179,5 +197,13 @@ mod tests {
             let decoded = StatPersisted::from_slice(&bytes).unwrap();
             assert_eq!(StatPersisted::from_array(&bytes), decoded);
         }
+    }
+
+    #[test]
+    fn the_array_of_a_stat_is_its_jute_encoding() {
+        let bytes = std::array::from_fn(|index| index as u8);
+        let stat = StatPersisted::from_array(&bytes);
+        assert_eq!(stat.to_array(), bytes);
+        assert_eq!(stat.to_vec(), bytes);
     }
 }

@@ -71,7 +71,7 @@ impl DataTree {
                 view.records
                     .take_if(|it| it.len() + view.chunk_bytes > view.records_max);
                 if let Some(records) = &mut view.records {
-                    write_node(tree, id, &tree.path_of(id), records);
+                    write_node(tree, id, tree.path_of(id).as_bytes(), records);
                 }
             }
         });

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use zkd_proto::ids::Zxid;
-use zkd_proto::jute::{Record, Writer};
+use zkd_proto::jute::Writer;
 
 use super::DataTree;
 use super::arena::{NONE, NodeId, ROOT, Walk, WalkPosition};
@@ -129,7 +129,7 @@ impl SnapshotCursor {
             CursorState::NotStarted => {
                 self.view = self.changed_bytes_max.map(|max| tree.freeze(max));
                 write_sessions_and_acls(tree, out);
-                write_node(tree, ROOT, "", out);
+                write_node(tree, ROOT, b"", out);
                 nodes_left -= 1;
                 Traversal {
                     walk: tree.arena.begin_walk(),
@@ -156,7 +156,7 @@ impl SnapshotCursor {
         }
 
         let mut position = *traversal.walk.lock();
-        let mut path = tree.path_of(position.id);
+        let mut path = tree.path_of(position.id).into_bytes();
         while nodes_left > 0 && out.len() < until_len {
             if !traversal.advance(tree, &mut position, &mut path) {
                 Writer::new(out).string("/");
@@ -181,7 +181,10 @@ impl SnapshotCursor {
 impl Traversal {
     /// Advances `position` and its `path` depth first to the next znode to serialize. Returns false
     /// at the end.
-    fn advance(&self, tree: &DataTree, position: &mut WalkPosition, path: &mut String) -> bool {
+    ///
+    /// Most steps lead from a leaf to its sibling, so they neither search nor validate the path.
+    #[inline]
+    fn advance(&self, tree: &DataTree, position: &mut WalkPosition, path: &mut Vec<u8>) -> bool {
         let arena = &tree.arena;
         let skip_newer = |mut id: NodeId| {
             while id != NONE && arena.get(id).czxid() > self.start {
@@ -200,7 +203,7 @@ impl Traversal {
                 return false;
             }
             next = skip_newer(arena.get(at).next);
-            path.truncate(path.rfind('/').unwrap_or_default());
+            path.truncate(path.len() - arena.name_bytes(at).len() - 1);
             at = arena.parent(at);
         }
 
@@ -208,8 +211,8 @@ impl Traversal {
             id: next,
             is_after_children: false,
         };
-        path.push('/');
-        path.push_str(arena.name(next));
+        path.push(b'/');
+        path.extend_from_slice(arena.name_bytes(next));
         true
     }
 }
@@ -228,13 +231,14 @@ fn write_sessions_and_acls(tree: &DataTree, out: &mut Vec<u8>) {
     }
 }
 
-pub(super) fn write_node(tree: &DataTree, id: NodeId, path: &str, out: &mut Vec<u8>) {
+#[inline]
+pub(super) fn write_node(tree: &DataTree, id: NodeId, path: &[u8], out: &mut Vec<u8>) {
     let node = tree.arena.get(id);
     let mut out = Writer::new(out);
-    out.string(path);
+    out.buffer(Some(path));
     out.buffer(tree.arena.data(id));
     out.long(tree.acls.snapshot_key(node.acl));
-    node.stat().encode(&mut out);
+    out.raw(&node.stat().to_array());
 }
 
 fn jute_count(len: usize) -> i32 {

@@ -159,6 +159,12 @@ impl Arena {
         std::str::from_utf8(self.name_and_data(id).0).expect("names are copied from str")
     }
 
+    /// Works like [`Self::name`], but does not spend time on validating UTF-8.
+    #[inline]
+    pub(super) fn name_bytes(&self, id: NodeId) -> &[u8] {
+        self.name_and_data(id).0
+    }
+
     pub(super) fn child_names(&self, parent: NodeId) -> impl Iterator<Item = &[u8]> {
         self.sibling_names(self.get(parent).first_child)
     }
@@ -182,6 +188,7 @@ impl Arena {
         children.map(|id| self.name_and_data(id).0)
     }
 
+    #[inline]
     pub(super) fn data(&self, id: NodeId) -> Option<&[u8]> {
         let has_data = self.get(id).child_count_and_flags & NULL_DATA == 0;
         has_data.then(|| self.name_and_data(id).1)
