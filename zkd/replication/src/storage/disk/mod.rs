@@ -177,6 +177,10 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     /// Any I/O error. Any part of `bytes` may then have been written.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
+    /// Starts to write `length` bytes at `offset` to the disk, without waiting. It guarantees
+    /// nothing, and the next [`Self::sync`] reports any error.
+    fn start_writeback(&self, _offset: u64, _length: u64) {}
+
     /// Truncates the file, or extends it with sparse zeros.
     ///
     /// # Errors
@@ -719,6 +723,15 @@ impl DiskFile for File {
         self.write_all_at(bytes, offset)
     }
 
+    fn start_writeback(&self, offset: u64, length: u64) {
+        use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
+        // Linux starts the writeback of the dirty pages, and drops only those that are clean.
+        let advice = PosixFadviseAdvice::POSIX_FADV_DONTNEED;
+        if let (Ok(offset), Ok(length)) = (offset.try_into(), length.try_into()) {
+            let _ = posix_fadvise(self, offset, length, advice);
+        }
+    }
+
     fn set_len(&self, length: u64) -> io::Result<()> {
         Self::set_len(self, length)
     }
@@ -854,5 +867,18 @@ mod tests {
         });
         let log = std::fs::read_to_string(log.path()).unwrap();
         assert_eq!(log.matches("cannot fsync a directory").count(), 1, "{log}");
+    }
+
+    #[test]
+    fn starting_the_writeback_keeps_the_contents() {
+        let file = tempfile::tempfile().unwrap();
+        let written = vec![7; 100_000];
+        DiskFile::write_at(&file, 0, &written).unwrap();
+        file.start_writeback(0, 100_000);
+        file.start_writeback(u64::MAX, 1);
+
+        let mut read = vec![0; written.len()];
+        assert_eq!(read_full(&file, 0, &mut read).unwrap(), written.len());
+        assert!(read == written);
     }
 }

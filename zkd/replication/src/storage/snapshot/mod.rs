@@ -90,9 +90,17 @@ impl Compression {
 /// log.
 pub const UNSYNCED_MAX_WHILE_SERVING: u64 = 512 << 10;
 
-/// Bytes of any other snapshot that may wait for an fsync. Dirty pages count against a container's
-/// memory limit and cannot be reclaimed until they are written.
-pub(super) const UNSYNCED_MAX_NOT_SERVING: u64 = 4 << 20;
+/// Bytes of any other snapshot whose writeback is started together.
+const WRITEBACK_BYTES: u64 = 1 << 20;
+
+/// Returns the bytes of any other snapshot that may wait for an fsync, if the tree takes
+/// `tree_bytes` of memory.
+///
+/// Each fsync lets the disk's queue run empty. But pages count against a container's memory limit
+/// until they are written, and a tree at the default soft limit leaves only 1/9 of its size free.
+pub(super) fn unsynced_max_not_serving(tree_bytes: u64) -> u64 {
+    (tree_bytes / 32).clamp(4 << 20, 32 << 20)
+}
 
 /// Returns the file name of the snapshot at `zxid`.
 fn file_name(zxid: Zxid, compression: Compression) -> String {
@@ -181,6 +189,8 @@ pub struct SnapshotWriter<D: Disk> {
     position: u64,
     /// Offset up to which the file has been fsynced.
     fsynced_offset: u64,
+    /// Offset up to which [`Self::write_back`] has started the writeback.
+    writeback_offset: u64,
 }
 
 impl<D: Disk> SnapshotWriter<D> {
@@ -220,6 +230,7 @@ impl<D: Disk> SnapshotWriter<D> {
             out,
             position: 0,
             fsynced_offset: 0,
+            writeback_offset: 0,
         };
 
         writer.write_chunk(&FileHeader::snapshot().to_vec())?;
@@ -254,6 +265,19 @@ impl<D: Disk> SnapshotWriter<D> {
             .map_err(|e| StorageError::io("fsync", &self.tmp_path, e))?;
         self.fsynced_offset = self.position;
         Ok(true)
+    }
+
+    /// Lets the disk write the file so far while the next chunks are encoded, and waits for it once
+    /// `unsynced_max` bytes are not fsynced. This saturates the disk, so it is not for a server
+    /// whose clients wait for the transaction log.
+    pub(super) fn write_back(&mut self, unsynced_max: u64) -> Result<(), StorageError> {
+        // Leave out the last page, which the next write would have to wait for or make dirty again.
+        let end = self.position - self.position % WRITEBACK_BYTES;
+        if end > self.writeback_offset {
+            let start = std::mem::replace(&mut self.writeback_offset, end);
+            self.file.start_writeback(start, end - start);
+        }
+        self.fsync_if_unsynced_reaches(unsynced_max).map(drop)
     }
 
     /// Appends the seal and the trailers, renames the file to its final name, and returns that
@@ -370,16 +394,12 @@ pub(super) fn write_tree<D: Disk>(
     let mut writer = SnapshotWriter::begin(disk.clone(), zxid, options.compression)?;
     let mut cursor = SnapshotCursor::new();
     let mut chunk = Vec::new();
+    let unsynced_max = unsynced_max_not_serving(tree.memory().used);
 
     loop {
         let done = cursor.next_byte_limited_chunk(tree, &mut chunk, NODES_PER_CHUNK_MAX);
-        let mut written = writer.write_chunk(&chunk);
-        if written.is_ok() {
-            written = writer
-                .fsync_if_unsynced_reaches(UNSYNCED_MAX_NOT_SERVING)
-                .map(drop);
-        }
-        if let Err(error) = written {
+        let written = writer.write_chunk(&chunk);
+        if let Err(error) = written.and_then(|()| writer.write_back(unsynced_max)) {
             // Report the first error.
             let _ = writer.abandon();
             return Err(error);

@@ -154,6 +154,13 @@ impl<D: Disk> FuzzySnapshot<D> {
         self.abandon_on_error(synced)
     }
 
+    /// Calls [`SnapshotWriter::write_back`], and abandons the snapshot if that fails.
+    pub(super) fn write_back(&mut self, unsynced_max: u64) -> Result<(), StorageError> {
+        let writer = self.writer.as_mut();
+        let written = writer.map_or(Ok(()), |writer| writer.write_back(unsynced_max));
+        self.abandon_on_error(written)
+    }
+
     fn abandon_on_error<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         if result.is_err()
             && let Some(writer) = self.writer.take()

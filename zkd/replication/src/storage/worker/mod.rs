@@ -25,7 +25,7 @@ use zkd_proto::ids::{Epoch, Zxid};
 use zkd_proto::planted::{self, Planted};
 use zkd_state::tree::DataTree;
 
-use super::snapshot::UNSYNCED_MAX_NOT_SERVING;
+use super::snapshot::unsynced_max_not_serving;
 use super::truncation::TruncatePoint;
 use super::{Disk, LogReader, RecoveredData, Storage, StorageError};
 use crate::zab::{BatchId, Write};
@@ -89,6 +89,8 @@ pub struct Worker<D: Disk> {
 /// A batch that waits for its [`Write::Snapshot`].
 struct SuspendedBatch<D: Disk> {
     snapshot: FuzzySnapshot<D>,
+    /// Bytes of the snapshot that may wait for an fsync.
+    unsynced_max: u64,
     rest: vec::IntoIter<Write>,
     batch_id: BatchId,
 }
@@ -150,9 +152,7 @@ impl<D: Disk> Worker<D> {
         };
         match batch.snapshot.step(host.tree(), max_nodes, || true)? {
             SnapshotStep::InProgress => {
-                batch
-                    .snapshot
-                    .fsync_if_unsynced_reaches(UNSYNCED_MAX_NOT_SERVING)?;
+                batch.snapshot.write_back(batch.unsynced_max)?;
                 self.suspended = Some(batch);
                 return Ok(());
             }
@@ -267,8 +267,10 @@ impl<D: Disk> Worker<D> {
                 Write::Snapshot(zxid) => {
                     self.fsync(host)?;
                     let disk = self.storage.disk().clone();
+                    let tree_bytes = host.tree().read().memory().used;
                     self.suspended = Some(Box::new(SuspendedBatch {
                         snapshot: FuzzySnapshot::with_options(disk, zxid, self.storage.options())?,
+                        unsynced_max: unsynced_max_not_serving(tree_bytes),
                         rest: writes,
                         batch_id,
                     }));
