@@ -526,19 +526,20 @@ impl World {
         }
         match envelope {
             Envelope::Election(to, notification) => self.queue_notification(id, to, &notification),
-            Envelope::Leader(link, packet) => {
-                self.check_oversized_forwarding(id, &packet);
-                self.send_bytes(LinkEnd { server: id, link }, packet.to_vec());
-            }
-            Envelope::Learner(link, Outgoing::Packet(mut packet)) => {
-                if self.plan.mutation == Mutation::TruncOffByOne && packet.kind == packet::TRUNC {
-                    packet.zxid = Zxid(packet.zxid.0 + 1);
-                }
-                self.send_bytes(LinkEnd { server: id, link }, packet.to_vec());
-            }
             Envelope::Learner(link, Outgoing::Flush) => self.flush(LinkEnd { server: id, link }),
             Envelope::Learner(link, Outgoing::Snapshot(zxid)) => {
                 self.send_snapshot(LinkEnd { server: id, link }, zxid);
+            }
+            Envelope::Leader(link, outgoing) | Envelope::Learner(link, outgoing) => {
+                // Each packet of a run gets its own delay, as TCP may split a run anywhere.
+                for mut packet in outgoing.into_packets() {
+                    self.check_oversized_forwarding(id, &packet);
+                    if self.plan.mutation == Mutation::TruncOffByOne && packet.kind == packet::TRUNC
+                    {
+                        packet.zxid = Zxid(packet.zxid.0 + 1);
+                    }
+                    self.send_bytes(LinkEnd { server: id, link }, packet.to_vec());
+                }
             }
         }
     }

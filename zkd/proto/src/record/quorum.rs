@@ -5,20 +5,64 @@ use bytes::Bytes;
 use super::data::Id;
 use super::record;
 use crate::ids::Zxid;
+use crate::jute::{DecodeError, Reader, Record, Writer};
 
-record! {
-    /// Packet on the quorum port. Packets follow each other without a length prefix.
-    pub struct QuorumPacket {
-        /// The packet type, one of [`packet`].
-        pub kind: i32,
-        /// The zxid that the packet refers to, or -1.
-        pub zxid: Zxid,
-        /// The payload; null and empty differ.
-        pub data: Option<Bytes>,
-        /// The client's identities in a REQUEST, null elsewhere.
-        pub authinfo: Option<Vec<Id>>,
+/// Packet on the quorum port. Packets follow each other without a length prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuorumPacket {
+    /// The packet type, one of [`packet`].
+    pub kind: i32,
+    /// The zxid that the packet refers to, or -1.
+    pub zxid: Zxid,
+    /// The payload; null and empty differ.
+    pub data: Option<Bytes>,
+    /// The client's identities in a REQUEST, null elsewhere.
+    pub authinfo: Option<Vec<Id>>,
+}
+
+impl Record for QuorumPacket {
+    fn encode(&self, out: &mut Writer<'_>) {
+        let data = self.data.as_deref();
+        let parts = data.as_ref().map(std::slice::from_ref);
+        encode_packet(self.kind, self.zxid, parts, self.authinfo.as_deref(), out);
     }
 
+    #[inline]
+    fn decode(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            kind: from.int("kind")?,
+            zxid: Zxid(from.long("zxid")?),
+            data: from.buffer("data")?,
+            authinfo: from.vector("authinfo")?,
+        })
+    }
+}
+
+/// Encodes a [`QuorumPacket`] from borrowed fields. Its payload is the concatenation of `data`.
+pub fn encode_packet(
+    kind: i32,
+    zxid: Zxid,
+    data: Option<&[&[u8]]>,
+    authinfo: Option<&[Id]>,
+    out: &mut Writer<'_>,
+) {
+    let data_len = data.map(|parts| parts.iter().map(|part| part.len()).sum());
+    encode_packet_header(kind, zxid, data_len, out);
+    for part in data.unwrap_or_default() {
+        out.raw(part);
+    }
+    out.vector(authinfo);
+}
+
+/// Encodes the fields of a [`QuorumPacket`] that precede the bytes of its payload.
+pub fn encode_packet_header(kind: i32, zxid: Zxid, data_len: Option<usize>, out: &mut Writer<'_>) {
+    let data_len = data_len.map_or(Ok(-1), i32::try_from);
+    out.int(kind);
+    out.long(zxid.0);
+    out.int(data_len.expect("a payload is shorter than 2 GiB"));
+}
+
+record! {
     /// SASL packet between servers, exchanged before the quorum protocol starts. It has no length
     /// prefix.
     pub struct QuorumAuthPacket {

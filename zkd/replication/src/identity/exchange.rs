@@ -85,8 +85,8 @@ impl IdentityExchange {
     /// Adds the trailer to a learner's first packet and to the response to a lease probe.
     #[inline]
     pub fn sign(&self, envelope: &mut Envelope) {
-        if let Envelope::Leader(_, packet) | Envelope::Learner(_, Outgoing::Packet(packet)) =
-            envelope
+        if let Envelope::Leader(_, outgoing) | Envelope::Learner(_, outgoing) = envelope
+            && let Outgoing::Packet(packet) = outgoing
             && may_have_trailer(packet)
         {
             let own = self.own.get();

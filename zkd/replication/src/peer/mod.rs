@@ -11,6 +11,7 @@
 //! Apache counterparts: `QuorumPeer.run`, `LeaderZooKeeperServer`, `LearnerZooKeeperServer`.
 
 mod arrivals;
+mod chunk_encoder;
 mod configuration;
 pub(crate) mod conflict;
 pub mod dispatch;
@@ -211,10 +212,10 @@ impl From<DriverSubmission> for Input {
 pub enum Envelope {
     /// A notification for a server's election port.
     Election(ServerId, Notification),
-    /// A packet or snapshot for a learner.
+    /// Packets or a snapshot for a learner.
     Learner(LinkId, Outgoing),
-    /// A packet for the leader.
-    Leader(LinkId, QuorumPacket),
+    /// Packets for the leader.
+    Leader(LinkId, Outgoing),
 }
 
 /// Command for the driver: opens or closes a connection, or reads from disk.

@@ -3,10 +3,11 @@
 use zkd_proto::event::{PeerEvent, ServerState};
 use zkd_proto::ids::{Epoch, LinkId, Zxid};
 use zkd_proto::log;
+use zkd_proto::record::quorum::QuorumPacket;
 
 use super::startup_load::StartupLoad;
 use super::{DriverCommand, Envelope, PeerCore, StartServing, WriteBatch};
-use crate::zab::{BatchId, Write};
+use crate::zab::{BatchId, Outgoing, Write};
 
 impl PeerCore {
     /// Allocates the id of an outgoing connection.
@@ -38,6 +39,12 @@ impl PeerCore {
         self.out
             .control
             .extend(links.into_iter().map(DriverCommand::CloseLearner));
+    }
+
+    /// Queues a packet for the leader that does not pass through Zab.
+    pub(super) fn send_to_leader(&mut self, link: LinkId, packet: QuorumPacket) {
+        let envelope = Envelope::Leader(link, Outgoing::Packet(packet));
+        self.out.send.push(envelope);
     }
 
     /// Queues the messages in `send`, and a write batch with the messages that wait for it.

@@ -3,8 +3,8 @@
 use zkd_proto::jute::Record;
 use zkd_proto::record::txn::TxnRecord;
 
+use super::chunk_encoder::ChunkEncoder;
 use crate::zab::Proposal;
-use crate::zab::chunk_encoder::ChunkEncoder;
 
 /// Encoder that turns transactions into proposals.
 #[derive(Default)]

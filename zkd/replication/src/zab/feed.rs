@@ -15,12 +15,14 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use zkd_proto::ids::{LinkId, ServerId, Zxid};
 use zkd_proto::record::quorum::{QuorumPacket, packet};
 
 use super::committed_log::CommittedLog;
 use super::learner::LearnerKind;
-use super::{Outgoing, Proposal, ReadTxns};
+use super::packet_run::{PacketRun, ZERO_COPY_PAYLOAD_MIN};
+use super::{Outgoing, Proposal, ReadTxns, wire};
 
 /// Number of unanswered [`Outgoing::Flush`] marks at which a feed stops. They divide its window.
 const MARKS_PER_WINDOW: usize = 4;
@@ -165,8 +167,7 @@ impl Feed {
 
             if self.committed < self.proposed {
                 // The learner has the proposal, and zxids within an epoch are consecutive.
-                let zxid = Zxid(self.committed.0 + 1);
-                self.send_commit(&Proposal::without_txn(zxid), send);
+                self.send_commit(Zxid(self.committed.0 + 1), None, send);
                 continue;
             }
 
@@ -184,8 +185,10 @@ impl Feed {
 
             if self.kind == LearnerKind::Participant || self.stage == FeedStage::History {
                 self.send_proposal(&txn, send);
+                self.send_commit(txn.zxid, None, send);
+            } else {
+                self.send_commit(txn.zxid, Some(&txn.txn), send);
             }
-            self.send_commit(&txn, send);
             self.count(&txn, source.window, send);
         }
 
@@ -244,27 +247,53 @@ impl Feed {
             "proposals are sent once, in order"
         );
         self.proposed = txn.zxid;
-        let packet = QuorumPacket::with_payload(packet::PROPOSAL, txn.zxid, txn.txn.clone());
-        send.push((self.link, Outgoing::Packet(packet)));
+        self.send_packet(packet::PROPOSAL, txn.zxid, Some(&txn.txn), send);
     }
 
-    fn send_commit(&mut self, txn: &Proposal, send: &mut Vec<(LinkId, Outgoing)>) {
-        debug_assert!(txn.zxid > self.committed, "commits are sent once, in order");
+    /// Sends the commit of `zxid`. `txn` is the transaction, unless its proposal was sent.
+    fn send_commit(&mut self, zxid: Zxid, txn: Option<&Bytes>, send: &mut Vec<(LinkId, Outgoing)>) {
+        debug_assert!(zxid > self.committed, "commits are sent once, in order");
         debug_assert!(
-            self.kind == LearnerKind::Observer || txn.zxid <= self.proposed,
-            "a follower receives a proposal before its commit"
+            txn.is_some() == (zxid > self.proposed),
+            "a learner receives a transaction once, with its commit at the latest"
         );
-        self.committed = txn.zxid;
-        self.proposed = self.proposed.max(txn.zxid);
-        let designated = self.designated.pop_front_if(|(zxid, _)| *zxid <= txn.zxid);
-        // Before NEWLEADER, which carries the member list, every learner gets plain COMMITs.
-        let packet = match self.stage {
-            FeedStage::History => QuorumPacket::without_payload(packet::COMMIT, txn.zxid),
-            _ => self
-                .kind
-                .commit_packet(txn, designated.map(|(_, leader)| leader)),
+        self.committed = zxid;
+        self.proposed = self.proposed.max(zxid);
+
+        let (kind, activating_kind) = match txn {
+            None => (packet::COMMIT, packet::COMMITANDACTIVATE),
+            Some(_) => (packet::INFORM, packet::INFORMANDACTIVATE),
         };
-        send.push((self.link, Outgoing::Packet(packet)));
+        match self
+            .designated
+            .pop_front_if(|(reconfig, _)| *reconfig <= zxid)
+        {
+            // Before NEWLEADER, which carries the member list, every learner gets plain COMMITs.
+            Some((_, leader)) if self.stage > FeedStage::History => {
+                let txn = txn.map_or(&[][..], |txn| txn);
+                let packet = wire::activate_packet(activating_kind, zxid, leader, txn);
+                send.push((self.link, Outgoing::Packet(packet)));
+            }
+            _ => self.send_packet(kind, zxid, txn, send),
+        }
+    }
+
+    /// Appends a packet to the link's run. A large transaction is instead shared between the links.
+    #[inline]
+    fn send_packet(
+        &self,
+        kind: i32,
+        zxid: Zxid,
+        txn: Option<&Bytes>,
+        send: &mut Vec<(LinkId, Outgoing)>,
+    ) {
+        if let Some(txn) = txn.filter(|txn| txn.len() >= ZERO_COPY_PAYLOAD_MIN) {
+            let packet = QuorumPacket::with_payload(kind, zxid, txn.clone());
+            return send.push((self.link, Outgoing::Packet(packet)));
+        }
+        let data = txn.map(|txn| &txn[..]);
+        let parts = data.as_ref().map(std::slice::from_ref);
+        PacketRun::for_learner(self.link, send).push(kind, zxid, parts, None);
     }
 
     /// Counts a sent transaction against the window.
@@ -275,12 +304,5 @@ impl Feed {
             self.marks += 1;
             send.push((self.link, Outgoing::Flush));
         }
-    }
-}
-
-impl Proposal {
-    fn without_txn(zxid: Zxid) -> Self {
-        let txn = bytes::Bytes::new();
-        Self { zxid, txn }
     }
 }

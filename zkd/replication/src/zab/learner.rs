@@ -24,9 +24,9 @@ use zkd_proto::record::quorum::{PROTOCOL_VERSION, QuorumPacket, packet};
 use zkd_proto::time::Instant;
 use zkd_state::quorum::VoterFlags;
 
-use super::chunk_encoder::ChunkEncoder;
+use super::packet_run::PacketRun;
 use super::pending_writes::PendingWrites;
-use super::{BatchId, History, LearnerReady, Proposal, UnappliedTail, Write, wire};
+use super::{BatchId, History, LearnerReady, Outgoing, Proposal, UnappliedTail, Write, wire};
 
 /// The kind of a learner (Apache's `LearnerType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -35,30 +35,6 @@ pub enum LearnerKind {
     Participant,
     /// An observer: receives only committed transactions.
     Observer,
-}
-
-impl LearnerKind {
-    /// Returns the packet that commits `proposal` on this kind of learner. `designated` is the next
-    /// leader if the transaction is a reconfiguration.
-    pub(super) fn commit_packet(
-        self,
-        proposal: &Proposal,
-        designated: Option<ServerId>,
-    ) -> QuorumPacket {
-        let Proposal { zxid, txn } = proposal;
-        match (self, designated) {
-            (Self::Participant, None) => QuorumPacket::without_payload(packet::COMMIT, *zxid),
-            (Self::Observer, None) => {
-                QuorumPacket::with_payload(packet::INFORM, *zxid, txn.clone())
-            }
-            (Self::Participant, Some(to)) => {
-                wire::activate_packet(packet::COMMITANDACTIVATE, *zxid, to, &[])
-            }
-            (Self::Observer, Some(to)) => {
-                wire::activate_packet(packet::INFORMANDACTIVATE, *zxid, to, txn)
-            }
-        }
-    }
 }
 
 /// Configuration of a [`Learner`].
@@ -178,7 +154,6 @@ pub struct Learner {
     /// durable as a snapshot.
     pub(super) needs_reload: bool,
     pub(super) out: LearnerReady,
-    request_encoder: ChunkEncoder,
     /// Size of the transactions that the next [`Self::ready`] delivers.
     pub(crate) undelivered_bytes: usize,
     /// Transactions that are delivered once the batch of NEWLEADER is durable.
@@ -227,7 +202,6 @@ impl Learner {
             offered_epoch: None,
             needs_reload: false,
             out: LearnerReady::default(),
-            request_encoder: ChunkEncoder::default(),
             undelivered_bytes: 0,
             commits_awaiting_snapshot: Vec::new(),
             now,
@@ -358,10 +332,7 @@ impl Learner {
                 op,
                 payload,
             };
-            let data = self
-                .request_encoder
-                .encode(|out| wire::write_request(&forwarded, out));
-            self.out.send.push(wire::request_packet(data, ids));
+            wire::push_request(PacketRun::for_leader(&mut self.out.send), &forwarded, ids);
         }
     }
 
@@ -369,7 +340,7 @@ impl Learner {
     /// serving.
     pub fn revalidate(&mut self, session: SessionId, timeout_ms: i32) {
         if self.state == LearnerState::Broadcast {
-            self.out.send.push(wire::revalidate(session, timeout_ms));
+            self.send(wire::revalidate(session, timeout_ms));
         }
     }
 
@@ -377,14 +348,14 @@ impl Learner {
     /// is serving.
     pub(crate) fn send_detached(&mut self, sessions: &[SessionId]) {
         if self.state == LearnerState::Broadcast {
-            self.out.send.push(wire::detached(sessions));
+            self.send(wire::detached(sessions));
         }
     }
 
     /// Sends LEASE to renew the leases of sessions. Does nothing unless this server is serving.
     pub(crate) fn renew_leases(&mut self, entries: &[(SessionId, i32)]) {
         if self.state == LearnerState::Broadcast {
-            self.out.send.push(wire::lease(entries));
+            self.send(wire::lease(entries));
         }
     }
 
@@ -392,9 +363,7 @@ impl Learner {
     /// and their timeouts in ms.
     pub(crate) fn send_ping_reply(&mut self, touched: &[(SessionId, i32)]) {
         if self.state == LearnerState::Broadcast {
-            self.out
-                .send
-                .push(wire::ping_reply(self.ping_zxid, touched));
+            self.send(wire::ping_reply(self.ping_zxid, touched));
         }
     }
 
@@ -519,6 +488,17 @@ impl Learner {
         self.writes.into_parts()
     }
 
+    /// Queues a packet that does not wait for the disk.
+    pub(super) fn send(&mut self, packet: QuorumPacket) {
+        self.out.send.push(Outgoing::Packet(packet));
+    }
+
+    /// Queues the ACK of `zxid`, to be sent once the next batch is durable.
+    #[inline]
+    pub(super) fn ack_after_write(&mut self, zxid: Zxid) {
+        PacketRun::for_leader(&mut self.out.send_after_write).push(packet::ACK, zxid, None, None);
+    }
+
     /// Ends the role. Packets, writes and commits that the driver has not collected are dropped
     /// together, so that no ACK refers to a write that never happens.
     pub(super) fn end_role(&mut self, reason: String) {
@@ -569,7 +549,7 @@ impl Learner {
         let accepted = self.writes.history().accepted_epoch;
         let (sid, version) = (self.config.my_id, self.config.config_version);
         let info = wire::learner_info_with_flags(kind, accepted, sid, version, self.flags);
-        self.out.send.push(info);
+        self.send(info);
         self.state = LearnerState::AwaitingLeaderInfo;
         self.reset_deadline();
     }
@@ -661,7 +641,7 @@ impl Learner {
             let ack =
                 wire::ack_epoch_with_state(history.last_zxid, history.current_epoch, rejoin_state);
             self.writes.write(Write::AcceptedEpoch(epoch));
-            self.out.send_after_write.push(ack);
+            self.out.send_after_write.push(Outgoing::Packet(ack));
             self.out
                 .events
                 .push(PeerEvent::EpochProposed { epoch: epoch.0 });
@@ -674,7 +654,7 @@ impl Learner {
                 history.last_zxid
             };
             let ack = wire::ack_epoch_with_state(last_zxid, Epoch::NONE, rejoin_state);
-            self.out.send.push(ack);
+            self.send(ack);
         }
 
         if self.force_snap_epoch != Some(epoch) {

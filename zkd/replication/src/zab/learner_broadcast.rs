@@ -89,9 +89,7 @@ impl Learner {
             self.config.kind == LearnerKind::Participant,
             "an observer acknowledges no proposal"
         );
-        self.out
-            .send_after_write
-            .push(QuorumPacket::without_payload(packet::ACK, proposal.zxid));
+        self.ack_after_write(proposal.zxid);
         self.writes.write(Write::Txn(proposal.clone()));
         self.logged_uncommitted.push_back(proposal);
     }
@@ -109,8 +107,7 @@ impl Learner {
         // before the first proposal is durable, so it waits for a no-op write.
         let accepted = self.writes.history().accepted_epoch;
         self.writes.write(Write::AcceptedEpoch(accepted));
-        let ack = QuorumPacket::without_payload(packet::ACK, proposal.zxid);
-        self.out.send_after_write.push(ack);
+        self.ack_after_write(proposal.zxid);
     }
 
     /// Handles a COMMIT (TLA+ `FollowerProcessCOMMIT`). It must match the oldest pending proposal.

@@ -298,8 +298,7 @@ impl Learner {
         let proposal = self.proposals_during_sync.pop_front();
         let proposal = proposal.expect("the COMMIT matched a queued proposal");
         if self.config.kind == LearnerKind::Participant {
-            let ack = QuorumPacket::without_payload(packet::ACK, proposal.zxid);
-            self.out.send_after_write.push(ack);
+            self.ack_after_write(proposal.zxid);
         } else if planted::is(Planted::InformsDropped) {
             self.last_committed = proposal.zxid;
             return;
@@ -378,9 +377,7 @@ impl Learner {
         }
 
         self.writes.write(Write::CurrentEpoch(self.epoch));
-        self.out
-            .send_after_write
-            .push(QuorumPacket::without_payload(packet::ACK, epoch_start));
+        self.ack_after_write(epoch_start);
 
         self.out.events.push(PeerEvent::EpochEstablished {
             epoch: self.epoch.0,
@@ -400,9 +397,7 @@ impl Learner {
             return;
         }
         let first = Zxid::new(self.epoch, 0);
-        self.out
-            .send
-            .push(QuorumPacket::without_payload(packet::ACK, first));
+        self.send(QuorumPacket::without_payload(packet::ACK, first));
         let queued = std::mem::take(&mut self.proposals_during_sync);
         if self.config.kind == LearnerKind::Participant {
             for proposal in queued {

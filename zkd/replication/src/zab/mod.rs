@@ -24,7 +24,6 @@
 //! handlers cite the actions of the TLA+ specification of ZooKeeper 3.7.
 
 mod admission;
-pub(crate) mod chunk_encoder;
 pub mod committed_log;
 mod discovery;
 mod feed;
@@ -37,6 +36,7 @@ mod learner_broadcast;
 mod learner_handler;
 mod learner_sync;
 pub mod observer_master;
+pub mod packet_run;
 mod pending_writes;
 mod phase;
 mod proposals;
@@ -61,6 +61,8 @@ use zkd_proto::ids::{ConnId, Epoch, LinkId, ServerId, SessionId, Xid, Zxid};
 use zkd_proto::record::data::Id;
 use zkd_proto::record::quorum::QuorumPacket;
 use zkd_state::quorum::View;
+
+use self::packet_run::PacketRun;
 
 /// A serialized transaction with its zxid.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,11 +110,13 @@ pub enum Write {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BatchId(pub u64);
 
-/// Data to send on a learner's connection.
+/// Data to send on a quorum connection. A learner sends only packets and runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outgoing {
     /// A single packet.
     Packet(QuorumPacket),
+    /// Consecutive packets that are already encoded.
+    Run(PacketRun),
     /// A SNAP packet with this zxid, then the data tree, then the signature `BenWasHere`. The tree
     /// is serialized when it is sent and may be newer than the zxid; the learner applies the
     /// following transactions again.
@@ -252,7 +256,7 @@ pub struct LeaderReady {
 #[derive(Debug, Default)]
 pub struct LearnerReady {
     /// Packets that may be sent immediately.
-    pub send: Vec<QuorumPacket>,
+    pub send: Vec<Outgoing>,
     /// Writes to perform in order, followed by one fsync.
     pub write: Vec<Write>,
     /// The batch id, to report in [`learner::LearnerInput::Wrote`] after the fsync. A
@@ -260,7 +264,7 @@ pub struct LearnerReady {
     /// only if `write` is not empty.
     pub batch_id: Option<BatchId>,
     /// Packets that must not be sent before the fsync of `write`.
-    pub send_after_write: Vec<QuorumPacket>,
+    pub send_after_write: Vec<Outgoing>,
     /// Committed txns to apply, in zxid order, before the next step.
     pub committed: Vec<Proposal>,
     /// The number of `sync` requests, oldest first, that are complete once `committed` is applied.

@@ -13,6 +13,8 @@ use zkd_proto::record::data::Id;
 use zkd_proto::record::quorum::{LearnerInfo, PROTOCOL_VERSION, QuorumPacket, packet};
 use zkd_state::quorum::VoterFlags;
 
+use super::packet_run::PacketRun;
+
 /// Returns the length of the first packet in `bytes`, or `None` if it is incomplete. Payloads are
 /// limited to [`DEFAULT_PAYLOAD_MAX`].
 ///
@@ -303,28 +305,26 @@ pub struct ForwardedRequest {
     pub payload: Bytes,
 }
 
-/// Builds a REQUEST packet. `authinfo` is null if `ids` is empty, as when a session is created or
-/// closed.
-#[must_use]
-pub fn request(request: &ForwardedRequest, ids: &[Id]) -> QuorumPacket {
-    let mut data = Vec::with_capacity(16 + request.payload.len());
-    write_request(request, &mut Writer::new(&mut data));
-    request_packet(data.into(), ids)
+/// Appends a REQUEST packet to `run`. `authinfo` is null if `ids` is empty, as when a session is
+/// created or closed.
+#[inline]
+pub(super) fn push_request(run: &mut PacketRun, request: &ForwardedRequest, ids: &[Id]) {
+    let mut header = [0; 16];
+    header[..8].copy_from_slice(&request.session.0.to_be_bytes());
+    header[8..12].copy_from_slice(&request.cxid.0.to_be_bytes());
+    header[12..].copy_from_slice(&request.op.to_be_bytes());
+
+    let data = [&header[..], &request.payload];
+    let authinfo = (!ids.is_empty()).then_some(ids);
+    run.push(packet::REQUEST, Zxid::NONE, Some(&data), authinfo);
 }
 
-pub(super) fn write_request(request: &ForwardedRequest, out: &mut Writer<'_>) {
-    out.long(request.session.0);
-    out.int(request.cxid.0);
-    out.int(request.op);
-    out.raw(&request.payload);
-}
-
-/// Builds a REQUEST packet from the `data` that [`write_request`] has encoded.
-pub(super) fn request_packet(data: Bytes, ids: &[Id]) -> QuorumPacket {
-    QuorumPacket {
-        authinfo: (!ids.is_empty()).then(|| ids.to_vec()),
-        ..QuorumPacket::with_payload(packet::REQUEST, Zxid::NONE, data)
-    }
+/// Returns the packet that [`push_request`] encodes.
+#[cfg(test)]
+pub(crate) fn request(request: &ForwardedRequest, ids: &[Id]) -> QuorumPacket {
+    let mut run = PacketRun::default();
+    push_request(&mut run, request, ids);
+    run.into_packets().remove(0)
 }
 
 /// Decodes a REQUEST packet. The returned payload shares the packet's buffer.

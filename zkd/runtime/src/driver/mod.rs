@@ -553,8 +553,9 @@ impl Driver for RuntimeDriver {
                 self.election.as_ref()?.send(to, &notification);
                 None
             }
-            Envelope::Learner(link, outgoing) => Some((link, outgoing)),
-            Envelope::Leader(link, packet) => Some((link, Outgoing::Packet(packet))),
+            Envelope::Learner(link, outgoing) | Envelope::Leader(link, outgoing) => {
+                Some((link, outgoing))
+            }
         });
         self.links.send(packets);
     }

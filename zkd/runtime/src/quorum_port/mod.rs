@@ -151,7 +151,7 @@ impl QuorumLinks {
                     index
                 }
             };
-            writers[index].1.push(&outgoing);
+            writers[index].1.push(outgoing);
         }
     }
 

@@ -1,7 +1,7 @@
 //! The send queue of one quorum link.
 //!
-//! The event loop encodes packets straight into the queue, so whatever gathers while the link's
-//! task is writing leaves in one system call. Large payloads are shared between links, not copied.
+//! The event loop appends encoded packets to the queue, so whatever gathers while the link's task
+//! is writing leaves in one system call. Large payloads are shared between links, not copied.
 //!
 //! The queue has no limit of its own. The sender of transactions stops when too many of its
 //! [`Segment::Flush`] marks are still queued, and a learner's requests are limited by its clients'.
@@ -13,18 +13,14 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use zkd_proto::ids::Zxid;
 use zkd_proto::jute::{Record, Writer};
-use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::record::quorum::{QuorumPacket, encode_packet_header, packet};
 use zkd_proto::record::txn::TxnRecord;
 use zkd_replication::zab::Outgoing;
+use zkd_replication::zab::packet_run::{
+    PacketRun, RUN_BYTES_MAX, RUN_BYTES_MIN, ZERO_COPY_PAYLOAD_MIN,
+};
 
 use super::LinkRole;
-
-/// A buffer of this length takes no more packets, so that it is freed soon after it is sent.
-const SEGMENT_BUFFER_BYTES_MAX: usize = 256 << 10;
-/// Initial capacity of a buffer, which holds a few small transactions without growing.
-const SEGMENT_BUFFER_BYTES_MIN: usize = 1000;
-/// A payload of this length is worth a system call of its own to avoid a copy.
-const ZERO_COPY_PAYLOAD_MIN: usize = 64 << 10;
 
 /// Part of a send queue.
 pub(super) enum Segment {
@@ -104,21 +100,18 @@ pub(super) struct OutboxWriter<'a> {
 }
 
 impl OutboxWriter<'_> {
-    pub(super) fn push(&mut self, outgoing: &Outgoing) {
+    pub(super) fn push(&mut self, outgoing: Outgoing) {
         let queue = &mut *self.queue;
         if queue.is_closed {
             return;
         }
         match outgoing {
-            Outgoing::Packet(sent) if queue.is_between_snap_and_newleader => {
-                queue.is_between_snap_and_newleader = sent.kind != packet::NEWLEADER;
-                queue.push_packet(without_digest(sent).as_ref().unwrap_or(sent));
-            }
             Outgoing::Packet(sent) => queue.push_packet(sent),
+            Outgoing::Run(run) => queue.push_run(run),
             Outgoing::Snapshot(zxid) => {
                 queue.is_between_snap_and_newleader = true;
                 queue.has_queued_snapshot = true;
-                queue.segments.push_back(Segment::Snapshot(*zxid));
+                queue.segments.push_back(Segment::Snapshot(zxid));
             }
             Outgoing::Flush => queue.segments.push_back(Segment::Flush),
         }
@@ -132,13 +125,33 @@ impl Drop for OutboxWriter<'_> {
 }
 
 impl Queue {
-    fn push_packet(&mut self, packet: &QuorumPacket) {
+    fn push_run(&mut self, run: PacketRun) {
+        if self.is_between_snap_and_newleader {
+            for packet in run.into_packets() {
+                self.push_packet(packet);
+            }
+            return;
+        }
+
+        let bytes = run.into_bytes();
+        match self.segments.back_mut() {
+            Some(Segment::Buffer(last)) if last.len() + bytes.len() <= RUN_BYTES_MAX => {
+                last.extend_from_slice(&bytes);
+            }
+            _ => self.segments.push_back(Segment::Buffer(bytes)),
+        }
+    }
+
+    fn push_packet(&mut self, mut packet: QuorumPacket) {
+        if self.is_between_snap_and_newleader {
+            self.is_between_snap_and_newleader = packet.kind != packet::NEWLEADER;
+            packet = without_digest(&packet).unwrap_or(packet);
+        }
+
         match &packet.data {
             Some(data) if data.len() >= ZERO_COPY_PAYLOAD_MIN && packet.authinfo.is_none() => {
                 self.encode(|out| {
-                    out.int(packet.kind);
-                    out.long(packet.zxid.0);
-                    out.int(i32::try_from(data.len()).expect("a payload is shorter than 2 GiB"));
+                    encode_packet_header(packet.kind, packet.zxid, Some(data.len()), out)
                 });
                 self.segments.push_back(Segment::Shared(data.clone()));
                 // The null vector of identities.
@@ -150,10 +163,9 @@ impl Queue {
 
     fn encode(&mut self, encode: impl FnOnce(&mut Writer<'_>)) {
         let last = self.segments.back();
-        if !matches!(last, Some(Segment::Buffer(bytes)) if bytes.len() < SEGMENT_BUFFER_BYTES_MAX) {
-            self.segments.push_back(Segment::Buffer(Vec::with_capacity(
-                SEGMENT_BUFFER_BYTES_MIN,
-            )));
+        if !matches!(last, Some(Segment::Buffer(bytes)) if bytes.len() < RUN_BYTES_MAX) {
+            self.segments
+                .push_back(Segment::Buffer(Vec::with_capacity(RUN_BYTES_MIN)));
         }
         let Some(Segment::Buffer(bytes)) = self.segments.back_mut() else {
             unreachable!("a buffer was just put at the end")
@@ -203,24 +215,30 @@ mod tests {
 
     #[test]
     fn only_transactions_between_snap_and_newleader_lose_their_digest() {
-        let outbox = Outbox::new(LinkRole::Leader);
         let with_digest = proposal(Some(TxnDigest {
             version: 2,
             tree_digest: 7,
         }));
         let new_leader = QuorumPacket::without_payload(packet::NEWLEADER, Zxid(0));
-        outbox.writer().push(&Outgoing::Snapshot(Zxid(1)));
-        for sent in [&with_digest, &new_leader, &with_digest] {
-            outbox.writer().push(&Outgoing::Packet(sent.clone()));
+        let mut run = PacketRun::default();
+        let txn = with_digest.data.as_deref().unwrap();
+        run.push(packet::PROPOSAL, Zxid(2), Some(&[txn]), None);
+
+        for sent in [Outgoing::Packet(with_digest.clone()), Outgoing::Run(run)] {
+            let outbox = Outbox::new(LinkRole::Leader);
+            outbox.writer().push(Outgoing::Snapshot(Zxid(1)));
+            for outgoing in [sent.clone(), Outgoing::Packet(new_leader.clone()), sent] {
+                outbox.writer().push(outgoing);
+            }
+            assert!(matches!(
+                outbox.pop_with_close_flag().0,
+                Some(Segment::Snapshot(_))
+            ));
+            let Some(Segment::Buffer(bytes)) = outbox.pop_with_close_flag().0 else {
+                panic!("the packets follow the snapshot");
+            };
+            let expected = [&proposal(None), &new_leader, &with_digest].map(Record::to_vec);
+            assert_eq!(bytes, expected.concat());
         }
-        assert!(matches!(
-            outbox.pop_with_close_flag().0,
-            Some(Segment::Snapshot(_))
-        ));
-        let Some(Segment::Buffer(bytes)) = outbox.pop_with_close_flag().0 else {
-            panic!("the packets follow the snapshot");
-        };
-        let expected = [proposal(None), new_leader, with_digest].map(|sent| sent.to_vec());
-        assert_eq!(bytes, expected.concat());
     }
 }

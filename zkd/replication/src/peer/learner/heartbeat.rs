@@ -16,7 +16,7 @@ use crate::election::LeaderSilence;
 use crate::election::timing::{
     HEARTBEAT_CLOSE_GRACE_MS, HEARTBEAT_INTERVAL_MS, HEARTBEAT_SLOW_INTERVAL_MS,
 };
-use crate::peer::{DriverCommand, Envelope, Input, PeerCore};
+use crate::peer::{DriverCommand, Input, PeerCore};
 use crate::zab::learner::LearnerInput;
 use crate::zab::{Heartbeat, LeaseGrace, wire};
 
@@ -128,13 +128,9 @@ impl LearnerRole {
                 }
                 if heartbeat.echo.replace(echo).is_none() {
                     // Responses are matched by order, so all renewals move to this link together.
-                    let packets = self
-                        .renewals
-                        .iter()
-                        .map(|renewal| wire::lease(&renewal.entries));
-                    core.out
-                        .send
-                        .extend(packets.map(|packet| Envelope::Leader(link, packet)));
+                    for renewal in &self.renewals {
+                        core.send_to_leader(link, wire::lease(&renewal.entries));
+                    }
                 }
 
                 core.server.leases().set_grace_ms(echo.grace.ms().into());
@@ -143,7 +139,7 @@ impl LearnerRole {
             }
             packet::PING => {
                 let reply = wire::ping_reply(packet.zxid, &[]);
-                core.out.send.push(Envelope::Leader(link, reply));
+                core.send_to_leader(link, reply);
             }
             packet::LEASE => self.on_lease_response(core, &wire::read_ping_reply(packet)?),
             _ => {}
@@ -188,9 +184,7 @@ impl LearnerRole {
         {
             heartbeat.unanswered += 1;
             heartbeat.sent_at = now;
-            core.out
-                .send
-                .push(Envelope::Leader(heartbeat.link, packet.encode()));
+            core.send_to_leader(heartbeat.link, packet.encode());
         }
 
         let limit_ms = core.config.tick_time_ms * u64::from(core.config.sync_limit);

@@ -397,7 +397,7 @@ impl LearnerRole {
         }
 
         let link = self.link;
-        let address = |packet| Envelope::Leader(link, packet);
+        let address = |outgoing| Envelope::Leader(link, outgoing);
         let batch = ready
             .batch_id
             .map(|id| (id, ready.write, ready.send_after_write));

@@ -11,7 +11,7 @@ use super::LearnerRole;
 use crate::peer::early_reads::EARLY_READS_PROBE_ARGUMENT;
 use crate::peer::failover::SESSION_MOVES_PROBE_ID;
 use crate::peer::lease::{LEASE_PROBE_SESSION_ID, SESSIONS_PER_PACKET, lease_probe_timeout_field};
-use crate::peer::{Envelope, PeerCore, UnsupportedByLeader};
+use crate::peer::{PeerCore, UnsupportedByLeader};
 use crate::zab::wire;
 
 /// The party that waits for a response from the leader.
@@ -112,10 +112,7 @@ impl LearnerRole {
         entries: Vec<(SessionId, i32)>,
     ) {
         match self.working_heartbeat_link() {
-            Some(link) => core
-                .out
-                .send
-                .push(Envelope::Leader(link, wire::lease(&entries))),
+            Some(link) => core.send_to_leader(link, wire::lease(&entries)),
             None => self.zab.renew_leases(&entries),
         }
         self.renewals

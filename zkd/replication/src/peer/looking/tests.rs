@@ -16,7 +16,7 @@ use crate::election::{self, Notification, Vote};
 use crate::peer::{
     DriverCommand, Envelope, HistoryDefect, Input, PeerConfig, QuorumPeer, RecoveredState,
 };
-use crate::zab::{Outgoing, wire};
+use crate::zab::wire;
 
 const THREE: [i64; 3] = [1, 2, 3];
 
@@ -117,8 +117,9 @@ impl TestPeer {
     fn record(&mut self, envelopes: Vec<Envelope>) {
         for envelope in envelopes {
             match envelope {
-                Envelope::Learner(link, Outgoing::Packet(packet)) => {
-                    self.sent.push((link, packet.kind))
+                Envelope::Learner(link, outgoing) => {
+                    let packets = outgoing.into_packets().into_iter();
+                    self.sent.extend(packets.map(|packet| (link, packet.kind)));
                 }
                 Envelope::Election(_, notification) => self.advertised = notification.config,
                 _ => {}

@@ -157,10 +157,11 @@ impl TestLeader {
             self.leading = Some(leading);
             let out = std::mem::take(&mut self.core.out);
             self.delivered.extend(out.deliver);
-            for envelope in out.send {
-                let super::Envelope::Learner(FOLLOWER, Outgoing::Packet(packet)) = envelope else {
-                    continue;
-                };
+            let packets = out.send.into_iter().flat_map(|envelope| match envelope {
+                super::Envelope::Learner(FOLLOWER, sent) => sent.into_packets(),
+                _ => Vec::new(),
+            });
+            for packet in packets {
                 if packet.kind != packet::PROPOSAL {
                     self.sent.push(packet);
                 } else {

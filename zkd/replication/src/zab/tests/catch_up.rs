@@ -352,7 +352,7 @@ fn txns_committed_between_newleader_and_uptodate_do_not_pile_up() {
     assert_eq!(send_to_learner(&mut learner, proposal(z(2, 2))).write, []);
     let ready = send_to_learner(&mut learner, bare(COMMIT, z(2, 1)));
     assert_eq!(ready.write, [Write::Txn(txn(z(2, 1)))]);
-    assert_eq!(ready.send_after_write, [ack(z(2, 1))]);
+    assert_eq!(packets(&ready.send_after_write), [ack(z(2, 1))]);
     assert_eq!(ready.committed, [txn(z(2, 1))]);
     let ready = send_to_learner(&mut learner, bare(packet::UPTODATE, Zxid::NONE));
     assert_eq!(ready.write, [Write::Txn(txn(z(2, 2)))]);

@@ -15,13 +15,14 @@ mod witnesses;
 
 use bytes::Bytes;
 use zkd_config::Membership;
-use zkd_proto::ids::{Epoch, ServerId, Zxid};
+use zkd_proto::ids::{Epoch, LinkId, ServerId, Zxid};
+use zkd_proto::record::quorum::QuorumPacket;
 use zkd_state::quorum::View;
 
 use super::committed_log::CommittedLog;
 use super::leader::LeaderConfig;
 use super::learner::{LearnerConfig, LearnerKind};
-use super::{History, Proposal};
+use super::{History, Outgoing, Proposal};
 
 pub(super) const TICK_MS: u64 = 1000;
 
@@ -38,6 +39,26 @@ pub(super) fn txn(zxid: Zxid) -> Proposal {
         zxid,
         txn: Bytes::from(format!("txn {zxid}")),
     }
+}
+
+/// Returns the packets that a learner sends.
+pub(super) fn packets(send: &[Outgoing]) -> Vec<QuorumPacket> {
+    let outgoing = send.iter().cloned();
+    outgoing.flat_map(Outgoing::into_packets).collect()
+}
+
+/// Returns what a leader sends, with single packets in place of each run.
+pub(super) fn without_runs(send: &[(LinkId, Outgoing)]) -> Vec<(LinkId, Outgoing)> {
+    let mut single = Vec::new();
+    for (link, outgoing) in send.iter().cloned() {
+        if let Outgoing::Run(run) = outgoing {
+            let packets = run.into_packets().into_iter();
+            single.extend(packets.map(|packet| (link, Outgoing::Packet(packet))));
+        } else {
+            single.push((link, outgoing));
+        }
+    }
+    single
 }
 
 pub(super) fn z(epoch: i64, counter: u32) -> Zxid {

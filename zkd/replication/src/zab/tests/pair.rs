@@ -72,7 +72,8 @@ impl Ensemble {
             let mut send = ready.send;
             send.extend(ready.send_after_write);
             self.in_flight.extend(
-                send.into_iter()
+                packets(&send)
+                    .into_iter()
                     .map(|packet| Message::ToLeader(link, packet)),
             );
             self.committed
@@ -141,6 +142,11 @@ impl Ensemble {
                     }
                     Message::ToLearner(link, Outgoing::Packet(packet)) => {
                         self.learner(link, LearnerInput::Packet(packet));
+                    }
+                    Message::ToLearner(link, Outgoing::Run(run)) => {
+                        for packet in run.into_packets() {
+                            self.learner(link, LearnerInput::Packet(packet));
+                        }
                     }
                     Message::ToLearner(link, Outgoing::Flush) => {
                         self.leader.step(NOW, LeaderInput::Flushed(link))
@@ -252,7 +258,7 @@ fn voter_with_a_later_accepted_epoch_is_a_conflict() {
     let link = LinkId(3);
     ensemble.leader.step(NOW, LeaderInput::Connected(link));
     late.step(NOW, LearnerInput::Connected);
-    for info in late.ready().send {
+    for info in packets(&late.ready().send) {
         ensemble.leader.step(NOW, LeaderInput::Packet(link, info));
     }
     let conflict = crate::zab::Conflict::LaterEpoch(ServerId(3), Epoch(3));
@@ -293,7 +299,7 @@ fn connect_duplicate_id(
         NOW,
     );
     duplicate.step(NOW, LearnerInput::Connected);
-    let info = duplicate.ready().send.remove(0);
+    let info = packets(&duplicate.ready().send).remove(0);
     leader.step(NOW, LeaderInput::Connected(LinkId(9)));
     leader.step(NOW, LeaderInput::Packet(LinkId(9), info));
     let ready = leader.ready();
@@ -534,12 +540,11 @@ fn sync_completes_between_the_surrounding_commits() {
         let ack = QuorumPacket::without_payload(packet::ACK, z(1, counter));
         leader.step(NOW, LeaderInput::Packet(LinkId(2), ack));
     }
-    let sent: Vec<i32> = leader
-        .ready()
-        .send
+    let sent: Vec<i32> = without_runs(&leader.ready().send)
         .iter()
         .map(|(_, outgoing)| match outgoing {
             Outgoing::Packet(packet) => packet.kind,
+            Outgoing::Run(_) => unreachable!("the runs were split"),
             Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
             Outgoing::Snapshot(_) => packet::SNAP,
         })

@@ -402,7 +402,7 @@ fn newleader_is_acked_only_after_the_fsync() {
         "1:3 is not committed"
     );
     assert!(ready.send.is_empty());
-    assert_eq!(ready.send_after_write, [ack(z(2, 0))]);
+    assert_eq!(packets(&ready.send_after_write), [ack(z(2, 0))]);
     assert_eq!(ready.committed, [txn(z(1, 2))]);
     assert_eq!(
         learner.poll_timeout(),
@@ -417,9 +417,9 @@ fn newleader_is_acked_only_after_the_fsync() {
     learner.step(NOW, LearnerInput::Wrote(ready.batch_id.unwrap()));
     let ready = learner.ready();
     assert!(ready.up_to_date);
-    assert_eq!(ready.send, [ack(z(2, 0))]);
+    assert_eq!(packets(&ready.send), [ack(z(2, 0))]);
     assert_eq!(ready.write, [Write::Txn(txn(z(1, 3)))]);
-    assert_eq!(ready.send_after_write, [ack(z(1, 3))]);
+    assert_eq!(packets(&ready.send_after_write), [ack(z(1, 3))]);
     assert!(ready.committed.is_empty());
     let again = send_to_learner(&mut learner, bare(packet::UPTODATE, Zxid::NONE));
     assert!(!again.up_to_date && again.failed.is_none(), "ignored");
@@ -451,7 +451,7 @@ fn failed_truncation_requests_a_snapshot() {
         next.step(NOW, LearnerInput::Connected);
         let _ = next.ready();
         let ready = send_to_learner(&mut next, wire::leader_info(Epoch(epoch)));
-        let sent: Vec<_> = ready.send.iter().chain(&ready.send_after_write).collect();
+        let sent = packets(&[ready.send, ready.send_after_write].concat());
         assert_eq!(sent[0].zxid, claimed, "to the leader of epoch {epoch}");
         let diff = send_to_learner(&mut next, bare(packet::DIFF, z(1, 1)));
         assert_eq!(diff.fatal.is_some(), epoch == 2);

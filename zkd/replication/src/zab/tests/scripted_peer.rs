@@ -104,7 +104,7 @@ pub(super) fn accepted_learner() -> Learner {
     let ready = send_to_learner(&mut learner, wire::leader_info(Epoch(2)));
     assert_eq!(ready.write, [Write::AcceptedEpoch(Epoch(2))]);
     assert!(ready.send.is_empty());
-    assert_eq!(ready.send_after_write, [ack_epoch()]);
+    assert_eq!(packets(&ready.send_after_write), [ack_epoch()]);
     learner.step(NOW, LearnerInput::Wrote(ready.batch_id.unwrap()));
     learner
 }
@@ -144,10 +144,12 @@ pub(super) fn serving_leader() -> Leader {
 
 /// Returns the kind and zxid of each packet sent on one connection.
 pub(super) fn sent(all: &[(LinkId, Outgoing)], link: u64) -> Vec<(i32, Zxid)> {
+    let all = without_runs(all);
     let on_link = all.iter().filter(|(to, _)| *to == LinkId(link));
     on_link
         .map(|(_, outgoing)| match outgoing {
             Outgoing::Packet(packet) => (packet.kind, packet.zxid),
+            Outgoing::Run(_) => unreachable!("the runs were split"),
             Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
             Outgoing::Snapshot(zxid) => (packet::SNAP, *zxid),
         })

@@ -224,14 +224,14 @@ fn replay_learner(stream: &Stream) -> Vec<QuorumPacket> {
         let ready = learner.ready();
         assert_eq!(ready.failed, None, "{}", stream.name);
         assert_eq!(ready.fatal, None, "{}", stream.name);
-        sent.extend(ready.send);
+        sent.extend(super::packets(&ready.send));
         if ready.ping
             && let Some(touched) = pings.pop_front()
         {
             learner.send_ping_reply(&touched);
-            sent.extend(learner.ready().send);
+            sent.extend(super::packets(&learner.ready().send));
         }
-        sent.extend(ready.send_after_write);
+        sent.extend(super::packets(&ready.send_after_write));
         if let Some(batch_id) = ready.batch_id {
             inputs.push_front(match ready.write[..] {
                 [Write::Truncate(last_zxid)] => LearnerInput::Truncated {
@@ -372,9 +372,10 @@ impl<'a> Replay<'a> {
         );
         let is_snapshot = |(_, sent): &(_, Outgoing)| matches!(sent, Outgoing::Snapshot(_));
         let has_snapshot = ready.send.iter().any(is_snapshot);
-        for (_, outgoing) in ready.send.into_iter().chain(ready.send_after_write) {
+        for (_, outgoing) in without_runs(&[ready.send, ready.send_after_write].concat()) {
             self.sent.push(match outgoing {
                 Outgoing::Packet(packet) => packet,
+                Outgoing::Run(_) => unreachable!("the runs were split"),
                 Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
                 Outgoing::Snapshot(zxid) => QuorumPacket::without_payload(packet::SNAP, zxid),
             });

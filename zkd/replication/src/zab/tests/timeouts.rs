@@ -346,6 +346,6 @@ fn only_a_serving_learner_renews_leases() {
         (serving_follower(), vec![wire::lease(&entries)]),
     ] {
         learner.renew_leases(&entries);
-        assert_eq!(learner.ready().send, expected);
+        assert_eq!(packets(&learner.ready().send), expected);
     }
 }

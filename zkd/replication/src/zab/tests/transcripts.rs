@@ -167,7 +167,8 @@ impl TranscriptRunner {
                 return;
             }
             let named = |runner: &Self, out: Vec<(LinkId, Outgoing)>| -> Vec<(i64, Outgoing)> {
-                out.into_iter()
+                without_runs(&out)
+                    .into_iter()
                     .map(|(link, out)| (runner.sid_of(link), out))
                     .collect()
             };
@@ -245,7 +246,7 @@ impl TranscriptRunner {
                 return;
             }
             self.to_leader
-                .extend(ready.send.into_iter().map(|packet| (sid, packet)));
+                .extend(packets(&ready.send).into_iter().map(|packet| (sid, packet)));
             self.show_writes(&sid.to_string(), &ready.write);
             if !ready.committed.is_empty() {
                 let zxids = list(ready.committed.iter().map(|txn| txn.zxid));
@@ -269,7 +270,7 @@ impl TranscriptRunner {
                     batch_id,
                     truncate,
                     to_learner: Vec::new(),
-                    to_leader: ready.send_after_write,
+                    to_leader: packets(&ready.send_after_write),
                 };
                 self.batches
                     .entry(sid.to_string())
@@ -307,6 +308,7 @@ impl TranscriptRunner {
                 self.print(&format!("leader -> {sid}: {}", show_packet(&packet)));
                 self.learner(sid, LearnerInput::Packet(packet));
             }
+            Outgoing::Run(_) => unreachable!("the runs were split"),
             Outgoing::Flush => unreachable!("no test fills a quarter of the window"),
             Outgoing::Snapshot(zxid) => {
                 self.print(&format!(

@@ -340,11 +340,15 @@ impl Driver for Ensemble {
                 let input = election::Input::Notification { from, notification };
                 self.transmit(to.0, Input::Election(input));
             }
-            Envelope::Leader(link, packet) => {
-                self.send_to_leader(link, |id| Input::LearnerPacket(id, packet));
+            Envelope::Leader(link, sent) => {
+                for packet in sent.into_packets() {
+                    self.send_to_leader(link, |id| Input::LearnerPacket(id, packet));
+                }
             }
-            Envelope::Learner(id, Outgoing::Packet(packet)) => {
-                self.send_to_learner(id, |link| Input::LeaderPacket(link, packet));
+            Envelope::Learner(id, sent @ (Outgoing::Packet(_) | Outgoing::Run(_))) => {
+                for packet in sent.into_packets() {
+                    self.send_to_learner(id, |link| Input::LeaderPacket(link, packet));
+                }
             }
             Envelope::Learner(id, Outgoing::Snapshot(zxid)) => self.send_snapshot(id, zxid),
             Envelope::Learner(id, Outgoing::Flush) => self.transmit(from.0, Input::Flushed(id)),

@@ -28,7 +28,7 @@ use crate::peer::{
     DriverCommand, Envelope, HistoryDefect, Input, PeerConfig, QuorumPeer, RecoveredState,
     StartServing,
 };
-use crate::zab::{BatchId, Outgoing, Write, wire};
+use crate::zab::{BatchId, Write, wire};
 
 const LEADER: ServerId = ServerId(3);
 const EPOCH: Epoch = Epoch(5);
@@ -106,14 +106,12 @@ impl Driver for Follower {
             Envelope::Election(to, notification) => {
                 self.actions.notifications.push((to, notification))
             }
-            Envelope::Leader(link, packet) if Some(link) == self.heartbeat_link => {
-                self.actions.sent_on_heartbeat_link.push(packet)
-            }
-            Envelope::Leader(_, packet) => self.actions.sent.push(packet),
-            Envelope::Learner(_, Outgoing::Packet(packet)) => {
-                self.actions.sent_to_learners.push(packet)
-            }
-            Envelope::Learner(..) => {}
+            Envelope::Leader(link, sent) if Some(link) == self.heartbeat_link => self
+                .actions
+                .sent_on_heartbeat_link
+                .extend(sent.into_packets()),
+            Envelope::Leader(_, sent) => self.actions.sent.extend(sent.into_packets()),
+            Envelope::Learner(_, sent) => self.actions.sent_to_learners.extend(sent.into_packets()),
         }
     }
 

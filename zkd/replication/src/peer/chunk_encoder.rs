@@ -1,4 +1,4 @@
-//! Encodes the payloads of proposals and forwarded requests.
+//! Encodes the payloads of proposals.
 //!
 //! Consecutive small payloads share one allocation. They are also freed in order, so a chunk does
 //! not outlive its payloads for long.
@@ -12,15 +12,15 @@ const CHUNK_BYTES: usize = 32 << 10;
 const SHARED_BYTES_MAX: usize = 2 << 10;
 
 /// Encoder that allocates once for many payloads.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ChunkEncoder {
+#[derive(Default)]
+pub(super) struct ChunkEncoder {
     scratch: Vec<u8>,
     /// The unused rest of the current chunk.
     chunk: BytesMut,
 }
 
 impl ChunkEncoder {
-    pub(crate) fn encode(&mut self, write: impl FnOnce(&mut Writer<'_>)) -> Bytes {
+    pub(super) fn encode(&mut self, write: impl FnOnce(&mut Writer<'_>)) -> Bytes {
         self.scratch.clear();
         write(&mut Writer::new(&mut self.scratch));
         if self.scratch.len() > SHARED_BYTES_MAX {
