@@ -6,10 +6,12 @@ use std::task::Poll;
 use hashbrown::HashMap;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 use zkd_proto::event::ServerState;
-use zkd_proto::ids::{LinkId, ServerId, SessionId, Zxid};
+use zkd_proto::ids::{ServerId, SessionId, Zxid};
 use zkd_proto::record::proto::ReconfigRequest;
 use zkd_proto::time::Instant;
-use zkd_replication::peer::{Input, PacketBatch, RestoreState, TransferError, UnsupportedByLeader};
+use zkd_replication::peer::{
+    Input, PacketBatch, PacketSource, RestoreState, TransferError, UnsupportedByLeader,
+};
 use zkd_replication::storage::{RecoveredData, StorageError};
 use zkd_state::pipeline::DriverSubmission;
 use zkd_state::quorum::{ReconfigError, View};
@@ -28,10 +30,8 @@ pub(crate) enum DriverInput {
     /// Input for the peer from another server. The permit accounts for it in the sender's share of
     /// the queue.
     PeerWithPermit(Input, OwnedSemaphorePermit),
-    /// Packets from the leader, with their share of the queue.
-    LeaderPackets(LinkId, PacketBatch, OwnedSemaphorePermit),
-    /// Packets from a learner, with their share of the queue.
-    LearnerPackets(LinkId, PacketBatch, OwnedSemaphorePermit),
+    /// Packets from the leader or a learner, with their share of the queue.
+    Packets(PacketSource, PacketBatch, OwnedSemaphorePermit),
     /// Writes and `sync` requests of one client connection, with their submission time in
     /// microseconds.
     Submits(Vec<DriverSubmission>, u64),

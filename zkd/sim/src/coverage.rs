@@ -35,6 +35,8 @@ coverage! {
     committed,
     /// Writes acknowledged to clients.
     acknowledged,
+    /// Runs of several received packets that a peer processed in one step.
+    packet_runs,
     /// Epochs established.
     epochs,
     /// Learners synchronized by DIFF.

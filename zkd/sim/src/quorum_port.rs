@@ -9,7 +9,9 @@ use std::collections::VecDeque;
 use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::jute::{Record, Writer};
 use zkd_proto::record::quorum::{QuorumPacket, packet};
-use zkd_replication::peer::{Input, LinkDecoder, LinkItem, QuorumPeer, SNAPSHOT_SIGNATURE};
+use zkd_replication::peer::{
+    Input, LinkDecoder, LinkItem, PacketBatch, PacketSource, QuorumPeer, SNAPSHOT_SIGNATURE,
+};
 use zkd_state::tree::SnapshotCursor;
 
 use crate::network::LinkEnd;
@@ -198,7 +200,14 @@ impl World {
     /// after the last one, as on a busy server.
     fn deliver_received_packets(&mut self, at: LinkEnd) {
         let is_batched = self.prng.one_in(2);
-        while let Some(input) = self.next_input(at) {
+        loop {
+            if let Some(batch) = self.decoder(at).and_then(LinkDecoder::next_batch) {
+                self.deliver_batch(at, &batch, is_batched);
+            }
+            let Some(input) = self.input_after_batch(at) else {
+                break;
+            };
+
             let is_part = matches!(input, Input::LeaderSending(_));
             self.step_without_ready(at.server, input);
             if !is_batched {
@@ -211,12 +220,48 @@ impl World {
         self.execute_ready(at.server);
     }
 
-    fn next_input(&mut self, at: LinkEnd) -> Option<Input> {
+    /// Steps the peer with the packets of `batch`, until their link closes. Unless `is_batched`, the
+    /// limit on undelivered transactions interrupts each run after one packet.
+    fn deliver_batch(&mut self, at: LinkEnd, batch: &PacketBatch, is_batched: bool) {
+        let source = if at.link.0 >= FIRST_OUTGOING_ID {
+            PacketSource::Leader(at.link)
+        } else {
+            PacketSource::Learner(at.link)
+        };
+        let undelivered_max = if is_batched { usize::MAX } else { 0 };
+
+        let mut packets = batch.packets();
+        while !packets.is_empty() && self.decoder(at).is_some() {
+            let now = self.now_at(at.server);
+            let process = self.server(at.server).process.as_mut();
+            let process = process.expect("only a process has a decoder");
+            if let Some(run) = packets.next_run() {
+                let mut count = 0;
+                let run = run.inspect(|_| count += 1);
+                process.peer.step_run(now, source, run, undelivered_max);
+                self.checks.coverage.packet_runs += u64::from(count > 1);
+            } else if let Some(packet) = packets.next() {
+                process.has_leader_info |= packet.kind == packet::LEADERINFO;
+                self.step_without_ready(at.server, source.input(packet));
+            }
+
+            if !is_batched {
+                self.execute_ready(at.server);
+            }
+        }
+    }
+
+    fn decoder(&mut self, at: LinkEnd) -> Option<&mut LinkDecoder> {
+        let process = self.server(at.server).process.as_mut()?;
+        process.decoders.get_mut(&at.link)
+    }
+
+    /// Returns the input for the SNAP or the oversized packet that has ended a batch, if any.
+    fn input_after_batch(&mut self, at: LinkEnd) -> Option<Input> {
         let server = self.server(at.server);
         let is_limited = server.settings.learner_packet_max() < 1 << 20;
         let process = server.process.as_mut()?;
         let decoder = process.decoders.get_mut(&at.link)?;
-        decoder.skip_superseded_acks();
         let item = decoder.next_item();
 
         if item.is_err() && is_limited && at.link.0 < FIRST_OUTGOING_ID {
@@ -239,15 +284,11 @@ impl World {
                 .then_some(Input::LeaderSending(at.link));
         };
 
-        if let LinkItem::Packet(packet) = &item {
-            process.has_leader_info |= packet.kind == packet::LEADERINFO;
-        }
-        Some(match (at.link.0 >= FIRST_OUTGOING_ID, item) {
-            (true, LinkItem::Packet(packet)) => Input::LeaderPacket(at.link, packet),
-            (true, LinkItem::Snapshot(zxid, tree)) => Input::LeaderSnapshot(at.link, zxid, tree),
-            (false, LinkItem::Packet(packet)) => Input::LearnerPacket(at.link, packet),
-            (false, LinkItem::Snapshot(..)) => unreachable!("learners send no snapshots"),
-        })
+        let LinkItem::Snapshot(zxid, tree) = item else {
+            unreachable!("the batch has taken all packets")
+        };
+        assert!(at.link.0 >= FIRST_OUTGOING_ID, "learners send no snapshots");
+        Some(Input::LeaderSnapshot(at.link, zxid, tree))
     }
 
     pub(crate) fn on_link_ended(&mut self, at: LinkEnd, incarnation: u64) {

@@ -1,5 +1,7 @@
 //! Module `quorum` of `zookeeper.jute`: packets between a learner and the leader.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::data::Id;
@@ -17,7 +19,7 @@ pub struct QuorumPacket {
     /// The payload; null and empty differ.
     pub data: Option<Bytes>,
     /// The client's identities in a REQUEST, null elsewhere.
-    pub authinfo: Option<Vec<Id>>,
+    pub authinfo: Option<Arc<[Id]>>,
 }
 
 impl Record for QuorumPacket {
@@ -27,14 +29,52 @@ impl Record for QuorumPacket {
         encode_packet(self.kind, self.zxid, parts, self.authinfo.as_deref(), out);
     }
 
-    #[inline]
     fn decode(from: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
+        PacketDecoder::default().decode(from)
+    }
+}
+
+/// Decoder of consecutive [`QuorumPacket`]s. A packet shares the identities of the one before it if
+/// they are equal, as they are for the pipelined requests of a client.
+#[derive(Debug, Default)]
+pub struct PacketDecoder<'a> {
+    /// The last identities that were not null, encoded and decoded.
+    last_authinfo: Option<(&'a [u8], Arc<[Id]>)>,
+}
+
+impl<'a> PacketDecoder<'a> {
+    /// Decodes one packet from the front of `from`.
+    ///
+    /// # Errors
+    /// If a field cannot be decoded.
+    #[inline]
+    pub fn decode(&mut self, from: &mut Reader<'a>) -> Result<QuorumPacket, DecodeError> {
+        Ok(QuorumPacket {
             kind: from.int("kind")?,
             zxid: Zxid(from.long("zxid")?),
             data: from.buffer("data")?,
-            authinfo: from.vector("authinfo")?,
+            authinfo: self.decode_authinfo(from)?,
         })
+    }
+
+    #[inline]
+    fn decode_authinfo(&mut self, from: &mut Reader<'a>) -> Result<Option<Arc<[Id]>>, DecodeError> {
+        let start = from.rest();
+        // A vector determines its own length, so equal bytes are an equal vector.
+        if let Some((encoded, ids)) = &self.last_authinfo
+            && start.starts_with(encoded)
+        {
+            from.take(encoded.len(), "authinfo")?;
+            return Ok(Some(Arc::clone(ids)));
+        }
+
+        let Some(ids) = from.vector("authinfo")? else {
+            return Ok(None);
+        };
+        let ids = Arc::from(ids);
+        let encoded = &start[..start.len() - from.rest().len()];
+        self.last_authinfo = Some((encoded, Arc::clone(&ids)));
+        Ok(Some(ids))
     }
 }
 

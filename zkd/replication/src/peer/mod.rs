@@ -29,6 +29,7 @@ mod looking;
 mod newcomer;
 mod output;
 mod quorum_decoder;
+mod received_run;
 mod recovered;
 mod restore;
 mod standalone;
@@ -44,7 +45,8 @@ use std::sync::Arc;
 
 pub use end_session::UnsupportedByLeader;
 pub use incoming_snapshot::SNAPSHOT_SIGNATURE;
-pub use quorum_decoder::{LinkDecoder, LinkItem, PacketBatch};
+pub use quorum_decoder::{BatchPackets, LinkDecoder, LinkItem, PacketBatch};
+pub use received_run::PacketSource;
 pub use recovered::RecoveredState;
 pub use restore::RestoreState;
 pub use transfer::TransferError;

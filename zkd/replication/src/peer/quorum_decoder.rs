@@ -8,7 +8,7 @@
 use bytes::{Bytes, BytesMut};
 use zkd_proto::ids::Zxid;
 use zkd_proto::jute::{DecodeError, Reader, Record};
-use zkd_proto::record::quorum::{QuorumPacket, packet};
+use zkd_proto::record::quorum::{PacketDecoder, QuorumPacket, packet};
 use zkd_state::tree::DataTree;
 
 use super::incoming_snapshot::IncomingSnapshot;
@@ -35,17 +35,78 @@ impl PacketBatch {
     ///
     /// Of a run of ACKs for consecutive transactions, only the last is returned, because an ACK covers
     /// all earlier transactions.
-    pub fn packets(&self) -> impl Iterator<Item = QuorumPacket> {
-        let mut reader = Reader::shared(&self.0);
-        std::iter::from_fn(move || {
-            while starts_with_superseded_ack(reader.rest()) {
-                reader.take(ACK_BYTES, "ACK").expect("the ACK is complete");
-            }
-            (!reader.is_empty()).then(|| {
-                QuorumPacket::decode(&mut reader).expect("`next_batch` has checked every length")
-            })
-        })
+    pub fn packets(&self) -> BatchPackets<'_> {
+        BatchPackets {
+            reader: Reader::shared(&self.0),
+            decoder: PacketDecoder::default(),
+        }
     }
+}
+
+/// Iterator over the remaining packets of a [`PacketBatch`].
+#[derive(Debug)]
+pub struct BatchPackets<'a> {
+    reader: Reader<'a>,
+    decoder: PacketDecoder<'a>,
+}
+
+impl BatchPackets<'_> {
+    /// Returns true if no packet remains.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.reader.is_empty()
+    }
+
+    /// Returns the packets for [`QuorumPeer::step_run`](super::QuorumPeer::step_run), if such packets
+    /// come next. Those that the caller does not take from the run remain in this iterator.
+    #[inline]
+    pub fn next_run(&mut self) -> Option<impl Iterator<Item = QuorumPacket>> {
+        if !starts_with_run(self.reader.rest()) {
+            return None;
+        }
+
+        let start_len = self.reader.rest().len();
+        let run = std::iter::from_fn(move || {
+            let rest = self.reader.rest();
+            let continues = starts_with_run(rest) && start_len - rest.len() < RUN_BYTES_MAX;
+            continues.then(|| self.decode_next())
+        });
+        Some(run.take(RUN_PACKETS_MAX))
+    }
+
+    #[inline]
+    fn decode_next(&mut self) -> QuorumPacket {
+        let packet = self.decoder.decode(&mut self.reader);
+        packet.expect("`next_batch` has checked every length")
+    }
+}
+
+impl Iterator for BatchPackets<'_> {
+    type Item = QuorumPacket;
+
+    #[inline]
+    fn next(&mut self) -> Option<QuorumPacket> {
+        while starts_with_superseded_ack(self.reader.rest()) {
+            let ack = self.reader.take(ACK_BYTES, "ACK");
+            ack.expect("the ACK is complete");
+        }
+        (!self.is_empty()).then(|| self.decode_next())
+    }
+}
+
+/// Number of packets, and their size in bytes, at which a received run ends. A driver checks its
+/// clock only between runs.
+const RUN_PACKETS_MAX: usize = 32;
+const RUN_BYTES_MAX: usize = 16 << 10;
+
+/// Returns true if `bytes` start with a packet that belongs into a run. No such packet carries an
+/// ensemble id, so a driver need not pass it to `IdentityExchange::screen`.
+#[inline]
+fn starts_with_run(bytes: &[u8]) -> bool {
+    matches!(
+        bytes.first_chunk().copied().map(i32::from_be_bytes),
+        Some(packet::PROPOSAL | packet::COMMIT | packet::INFORM | packet::REQUEST)
+    )
 }
 
 /// Size of an ACK: its type, its zxid, and two nulls.
@@ -133,8 +194,8 @@ impl LinkDecoder {
     }
 
     /// Drops the leading ACKs that [`PacketBatch::packets`] would leave out.
-    #[cfg(any(test, feature = "sim"))]
-    pub fn skip_superseded_acks(&mut self) {
+    #[cfg(test)]
+    fn skip_superseded_acks(&mut self) {
         while !self.in_snapshot() && starts_with_superseded_ack(&self.buffer) {
             bytes::Buf::advance(&mut self.buffer, ACK_BYTES);
         }
@@ -177,7 +238,9 @@ mod tests {
                 data: prng
                     .one_in(2)
                     .then(|| vec![15; prng.below(40) as usize].into()),
-                authinfo: prng.one_in(3).then(|| vec![Id::new("ip", "::1"); 2]),
+                authinfo: prng
+                    .one_in(3)
+                    .then(|| vec![Id::new("ip", "::1"); prng.below(3) as usize].into()),
             };
             bytes.extend(random.to_vec());
             if prng.one_in(20) {
@@ -189,6 +252,17 @@ mod tests {
         bytes
     }
 
+    /// Returns the packets of `batch`, in the groups in which a driver passes them on.
+    fn runs(batch: &PacketBatch) -> Vec<Vec<QuorumPacket>> {
+        let mut packets = batch.packets();
+        let mut runs = Vec::new();
+        while !packets.is_empty() {
+            let run = packets.next_run().map(Vec::from_iter);
+            runs.push(run.unwrap_or_else(|| Vec::from_iter(packets.next())));
+        }
+        runs
+    }
+
     /// Returns a description of every item up to and including the first error.
     fn decode(stream: &[u8], read_len: usize, uses_batches: bool) -> Vec<String> {
         let (mut decoder, mut items) = (LinkDecoder::new(100), Vec::new());
@@ -196,7 +270,8 @@ mod tests {
             decoder.buffer().extend_from_slice(read);
             loop {
                 if uses_batches && let Some(batch) = decoder.next_batch() {
-                    items.extend(batch.packets().map(|packet| format!("{packet:?}")));
+                    let packets = runs(&batch).concat();
+                    items.extend(packets.iter().map(|packet| format!("{packet:?}")));
                 }
                 decoder.skip_superseded_acks();
                 match decoder.next_item() {
@@ -256,6 +331,45 @@ mod tests {
             .filter_map(|(packet, is_kept)| is_kept.then_some(packet));
         let batch = decoder.next_batch().unwrap();
         assert_eq!(Vec::from_iter(batch.packets()), Vec::from_iter(kept));
+    }
+
+    #[test]
+    fn a_run_ends_at_other_packets_and_at_its_limits() {
+        let bare = |kind| QuorumPacket::without_payload(kind, Zxid(1));
+        let large = QuorumPacket::with_payload(packet::PROPOSAL, Zxid(1), vec![0; RUN_BYTES_MAX]);
+        let expected = [
+            vec![bare(packet::PROPOSAL), bare(packet::COMMIT)],
+            vec![bare(packet::REVALIDATE)],
+            vec![bare(packet::COMMIT); RUN_PACKETS_MAX],
+            vec![bare(packet::COMMIT), large],
+            vec![bare(packet::COMMIT)],
+        ];
+        let bytes = expected.iter().flatten().flat_map(Record::to_vec);
+        assert_eq!(runs(&PacketBatch(bytes.collect())), expected);
+    }
+
+    #[test]
+    fn only_requests_with_equal_identities_share_them() {
+        let request = |users: &[&str]| QuorumPacket {
+            authinfo: Some(users.iter().map(|user| Id::new("sasl", user)).collect()),
+            ..QuorumPacket::without_payload(packet::REQUEST, Zxid::NONE)
+        };
+        let sent = [
+            &["a"][..],
+            &["a"],
+            &["a", "b"],
+            &["a"],
+            &["ab"],
+            &["b"],
+            &[],
+        ]
+        .map(request);
+        let batch = PacketBatch(sent.iter().flat_map(Record::to_vec).collect());
+
+        let received = Vec::from_iter(batch.packets());
+        assert_eq!(received, sent);
+        let ids = |index: usize| received[index].authinfo.as_ref().unwrap();
+        assert!(std::sync::Arc::ptr_eq(ids(0), ids(1)));
     }
 
     #[test]

@@ -184,7 +184,7 @@ impl LearnerMessage {
             }));
         }
 
-        let request = wire::read_request(&packet)?;
+        let request = wire::read_request(packet.data)?;
         Ok(Self::Request(LearnerRequest {
             link,
             sid,

@@ -48,6 +48,8 @@ mod transition;
 pub mod wire;
 mod witnesses;
 
+use std::sync::Arc;
+
 pub(crate) use admission::Conflict;
 use bytes::Bytes;
 pub use feed::FlowLimits;
@@ -153,7 +155,7 @@ pub struct LearnerRequest {
     /// The request record as the client sent it.
     pub payload: Bytes,
     /// The client's identities.
-    pub ids: Vec<Id>,
+    pub ids: Arc<[Id]>,
 }
 
 /// A learner's request to check whether a session is alive, sent when a client reconnects to it.

@@ -5,7 +5,7 @@
 //! corrupt length cannot exhaust memory. The payloads have no jute definitions, except for
 //! `LearnerInfo`. Apache counterpart: the stream code in `Learner`, `LearnerHandler` and `Leader`.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use zkd_proto::ids::{Epoch, ServerId, SessionId, Xid, Zxid};
 use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
 pub use zkd_proto::limits::DEFAULT_PAYLOAD_MAX;
@@ -305,11 +305,14 @@ pub struct ForwardedRequest {
     pub payload: Bytes,
 }
 
+/// Size of the session, the cxid and the opcode of a [`ForwardedRequest`].
+const REQUEST_HEADER_BYTES: usize = 8 + 4 + 4;
+
 /// Appends a REQUEST packet to `run`. `authinfo` is null if `ids` is empty, as when a session is
 /// created or closed.
 #[inline]
 pub(super) fn push_request(run: &mut PacketRun, request: &ForwardedRequest, ids: &[Id]) {
-    let mut header = [0; 16];
+    let mut header = [0; REQUEST_HEADER_BYTES];
     header[..8].copy_from_slice(&request.session.0.to_be_bytes());
     header[8..12].copy_from_slice(&request.cxid.0.to_be_bytes());
     header[12..].copy_from_slice(&request.op.to_be_bytes());
@@ -327,17 +330,24 @@ pub(crate) fn request(request: &ForwardedRequest, ids: &[Id]) -> QuorumPacket {
     run.into_packets().remove(0)
 }
 
-/// Decodes a REQUEST packet. The returned payload shares the packet's buffer.
+/// Decodes the `data` of a REQUEST packet, the rest of which becomes the returned payload.
 ///
 /// # Errors
-/// Fails if the payload is too short.
-pub fn read_request(packet: &QuorumPacket) -> Result<ForwardedRequest, DecodeError> {
-    let mut reader = payload(packet);
+/// Fails if the data is too short.
+#[inline]
+pub(super) fn read_request(data: Option<Bytes>) -> Result<ForwardedRequest, DecodeError> {
+    let mut payload = data.unwrap_or_default();
+    let mut reader = Reader::new(&payload);
+    let session = SessionId(reader.long("request session")?);
+    let cxid = Xid(reader.int("request cxid")?);
+    let op = reader.int("request type")?;
+
+    payload.advance(REQUEST_HEADER_BYTES);
     Ok(ForwardedRequest {
-        session: SessionId(reader.long("request session")?),
-        cxid: Xid(reader.int("request cxid")?),
-        op: reader.int("request type")?,
-        payload: reader.rest_bytes(),
+        session,
+        cxid,
+        op,
+        payload,
     })
 }
 
@@ -603,7 +613,7 @@ mod tests {
         let ids = [Id::new("ip", "127.0.0.1")];
         let packet = request(&forwarded, &ids);
         assert_eq!(packet.authinfo.as_deref(), Some(&ids[..]));
-        assert_eq!(read_request(&packet), Ok(forwarded));
+        assert_eq!(read_request(packet.data.clone()), Ok(forwarded));
     }
 
     #[test]
@@ -678,7 +688,7 @@ mod tests {
                     read_learner_info(&packet),
                     read_leader_info(&packet),
                     read_ack_epoch(&packet),
-                    read_request(&packet),
+                    read_request(packet.data.clone()),
                     read_ping_reply(&packet),
                     read_revalidate(&packet),
                     read_revalidated(&packet),

@@ -12,10 +12,10 @@ use zkd_proto::event::{PeerEvent, ServerState, SyncMode};
 use zkd_proto::ids::Zxid;
 use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::quorum::{LearnerInfo, packet};
+use zkd_proto::record::quorum::{LearnerInfo, QuorumPacket, packet};
 use zkd_proto::record::txn::TxnHeader;
 use zkd_proto::time::Now;
-use zkd_replication::peer::{Input, Ready};
+use zkd_replication::peer::{Input, PacketSource, Ready};
 use zkd_replication::zab::leader::Leader;
 use zkd_replication::zab::{BatchId, Write};
 use zkd_state::metrics::{AckLatencySampler, Metrics};
@@ -199,7 +199,22 @@ impl DriverMetrics {
     pub(crate) fn record_input(&mut self, input: &Input, now: Now) {
         match input {
             Input::Wrote(batch_id) => self.record_batch_durable(*batch_id, now),
-            Input::LeaderPacket(_, packet) => match packet.kind {
+            Input::LeaderPacket(link, packet) => {
+                self.record_packet(PacketSource::Leader(*link), packet, now)
+            }
+            Input::LearnerPacket(link, packet) => {
+                self.record_packet(PacketSource::Learner(*link), packet, now)
+            }
+            Input::LearnerClosed(link) => self.acks.remove_follower(*link),
+            _ => {}
+        }
+    }
+
+    /// Records a packet for the peer.
+    #[inline]
+    pub(crate) fn record_packet(&mut self, source: PacketSource, packet: &QuorumPacket, now: Now) {
+        match source {
+            PacketSource::Leader(_) => match packet.kind {
                 packet::PROPOSAL => {
                     self.received.proposals += 1;
                     let data = packet.data.as_deref().unwrap_or_default();
@@ -214,10 +229,8 @@ impl DriverMetrics {
                 packet::COMMIT => self.received.commits += 1,
                 _ => {}
             },
-            Input::LearnerPacket(link, packet) => match packet.kind {
-                packet::ACK => self
-                    .acks
-                    .record_ack(*link, packet.zxid, clock::monotonic_us),
+            PacketSource::Learner(link) => match packet.kind {
+                packet::ACK => self.acks.record_ack(link, packet.zxid, clock::monotonic_us),
                 // With another zxid, the packet reports closed connections.
                 packet::REVALIDATE if packet.zxid == Zxid::NONE => {
                     self.metrics.revalidate_count.increment();
@@ -225,13 +238,11 @@ impl DriverMetrics {
                 packet::FOLLOWERINFO => {
                     let data = packet.data.as_deref().unwrap_or_default();
                     if let Ok(info) = LearnerInfo::decode(&mut Reader::new(data)) {
-                        self.acks.add_follower(*link, info.sid, &self.metrics);
+                        self.acks.add_follower(link, info.sid, &self.metrics);
                     }
                 }
                 _ => {}
             },
-            Input::LearnerClosed(link) => self.acks.remove_follower(*link),
-            _ => {}
         }
     }
 
@@ -408,7 +419,6 @@ fn us_since_txn_time(time_ms: i64, now: Now) -> u64 {
 #[cfg(test)]
 mod tests {
     use zkd_proto::ids::{LinkId, SessionId, Xid};
-    use zkd_proto::record::quorum::QuorumPacket;
     use zkd_proto::record::txn::{ErrorTxn, Txn, TxnRecord};
     use zkd_proto::time::Instant;
     use zkd_replication::peer::WriteBatch;

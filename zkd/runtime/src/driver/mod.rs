@@ -280,17 +280,9 @@ impl RuntimeDriver {
                 drop(permit);
                 self.step(input);
             }
-            DriverInput::LeaderPackets(link, packets, permit) => {
+            DriverInput::Packets(source, packets, permit) => {
                 drop(permit);
-                return self
-                    .step_packets(link, &packets, Input::LeaderPacket, queue)
-                    .await;
-            }
-            DriverInput::LearnerPackets(link, packets, permit) => {
-                drop(permit);
-                return self
-                    .step_packets(link, &packets, Input::LearnerPacket, queue)
-                    .await;
+                return self.step_packets(source, &packets, queue).await;
             }
             DriverInput::Submits(submits, submitted_us) => {
                 return self.step_submits(submits, submitted_us, queue).await;

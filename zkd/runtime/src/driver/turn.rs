@@ -7,9 +7,9 @@
 use std::collections::VecDeque;
 
 use tokio::sync::mpsc;
-use zkd_proto::ids::LinkId;
 use zkd_proto::record::quorum::QuorumPacket;
-use zkd_replication::peer::{Input, PacketBatch};
+use zkd_proto::time::Now;
+use zkd_replication::peer::{BatchPackets, Input, PacketBatch, PacketSource};
 use zkd_state::pipeline::DriverSubmission;
 
 use super::{InputOutcome, RuntimeDriver, ShutdownCause};
@@ -89,7 +89,7 @@ impl InputQueue {
     /// Counts work on `bytes` of data against the turn.
     #[inline]
     fn record_work(&mut self, bytes: usize) {
-        self.bytes_since_clock_read += bytes + STEP_OVERHEAD_BYTES;
+        self.bytes_since_clock_read += bytes;
         if self.bytes_since_clock_read >= BYTES_PER_CLOCK_READ {
             self.bytes_since_clock_read = 0;
             let now_us = clock::monotonic_us();
@@ -136,37 +136,67 @@ impl RuntimeDriver {
     /// Steps the peer with the packets of one read.
     pub(super) async fn step_packets(
         &mut self,
-        link: LinkId,
+        source: PacketSource,
         batch: &PacketBatch,
-        to_input: impl Fn(LinkId, QuorumPacket) -> Input,
         queue: &mut InputQueue,
     ) -> InputOutcome {
         let mut now = clock::now();
-        for packet in batch.packets() {
-            let bytes = packet.data.as_ref().map_or(0, |data| data.len());
+        let mut packets = batch.packets();
+        while !packets.is_empty() {
             // The later packets of a heartbeat link must not overtake these.
-            if self.count_step(bytes, queue) && !self.peer.is_heartbeat_link(link) {
+            if self.is_ready_due(queue) && !self.peer.is_heartbeat_link(source.link()) {
                 if let Some(cause) = self.execute_ready_and_yield(queue).await {
                     return InputOutcome::Exit(cause);
                 }
                 now = clock::now();
             }
 
+            let work_bytes = self.step_run_or_packet(now, source, &mut packets);
+            queue.record_work(work_bytes);
+        }
+        InputOutcome::Continue
+    }
+
+    /// Steps the peer with the next run of `packets`, or else with the next packet. Returns the
+    /// bytes to count against the turn.
+    fn step_run_or_packet(
+        &mut self,
+        now: Now,
+        source: PacketSource,
+        packets: &mut BatchPackets<'_>,
+    ) -> usize {
+        let payload_len = |packet: &QuorumPacket| packet.data.as_ref().map_or(0, |data| data.len());
+        let mut work_bytes = 0;
+        if let Some(run) = packets.next_run() {
+            let run = run.inspect(|packet| {
+                work_bytes += payload_len(packet) + STEP_OVERHEAD_BYTES;
+                self.steps_since_ready += 1;
+                self.metrics.record_packet(source, packet, now);
+            });
+            self.peer.step_run(now, source, run, DELIVERY_BYTES_MAX);
+        } else if let Some(packet) = packets.next() {
+            work_bytes = payload_len(&packet) + STEP_OVERHEAD_BYTES;
             self.steps_since_ready += 1;
-            let input = to_input(link, packet);
+            let input = source.input(packet);
             if self.screen_identity(&input) {
                 self.metrics.record_input(&input, now);
                 self.peer.step(now, input);
             }
         }
-        InputOutcome::Continue
+        work_bytes
     }
 
     /// Counts a step with `bytes` of payload. Returns true if the pending `Ready` must be executed
     /// first.
     #[inline]
     pub(super) fn count_step(&self, bytes: usize, queue: &mut InputQueue) -> bool {
-        queue.record_work(bytes);
+        queue.record_work(bytes + STEP_OVERHEAD_BYTES);
+        self.is_ready_due(queue)
+    }
+
+    /// Returns true if the pending `Ready` must be executed before the next step.
+    #[inline]
+    fn is_ready_due(&self, queue: &InputQueue) -> bool {
         queue.is_turn_over
             || self.steps_since_ready >= STEPS_PER_READY_MAX
             || self.peer.undelivered_bytes() >= DELIVERY_BYTES_MAX
@@ -200,15 +230,13 @@ impl RuntimeDriver {
 
     /// Processes `input` and returns true if it holds packets of a heartbeat link.
     fn step_if_heartbeat(&mut self, input: &DriverInput) -> bool {
-        let (link, batch, to_input): (_, _, fn(_, _) -> _) = match input {
-            DriverInput::LeaderPackets(link, batch, _) => (*link, batch, Input::LeaderPacket),
-            DriverInput::LearnerPackets(link, batch, _) => (*link, batch, Input::LearnerPacket),
-            _ => return false,
+        let DriverInput::Packets(source, batch, _) = input else {
+            return false;
         };
-        let is_heartbeat = self.peer.is_heartbeat_link(link);
+        let is_heartbeat = self.peer.is_heartbeat_link(source.link());
         if is_heartbeat {
             for packet in batch.packets() {
-                self.step(to_input(link, packet));
+                self.step(source.input(packet));
             }
         }
         is_heartbeat

@@ -32,7 +32,7 @@ use zkd_proto::jute::{Record, Writer};
 use zkd_proto::log;
 use zkd_proto::record::quorum::{QuorumPacket, packet};
 use zkd_proto::record::txn::TXN_LEN_MAX;
-use zkd_replication::peer::{Input, LinkDecoder, LinkItem, SNAPSHOT_SIGNATURE};
+use zkd_replication::peer::{Input, LinkDecoder, LinkItem, PacketSource, SNAPSHOT_SIGNATURE};
 use zkd_replication::zab::Outgoing;
 use zkd_state::pipeline::ZkServer;
 use zkd_state::tree::SnapshotCursor;
@@ -412,10 +412,12 @@ impl QuorumLinks {
             loop {
                 if let Some(packets) = decoder.next_batch() {
                     let permit = input_limit.acquire(std::mem::take(&mut uncharged)).await;
-                    self.driver.send(match side {
-                        LinkRole::Leader => DriverInput::LearnerPackets(link, packets, permit),
-                        _ => DriverInput::LeaderPackets(link, packets, permit),
-                    });
+                    let source = match side {
+                        LinkRole::Leader => PacketSource::Learner(link),
+                        _ => PacketSource::Leader(link),
+                    };
+                    self.driver
+                        .send(DriverInput::Packets(source, packets, permit));
                 }
 
                 let item = decoder.next_item();

@@ -119,7 +119,10 @@ async fn a_learner_does_not_read_while_it_writes_a_snapshot() {
     assert!(early.is_err());
     backlog.remove(weight);
     let input = pair.inputs.recv().await.unwrap();
-    assert!(matches!(input, DriverInput::LeaderPackets(..)));
+    assert!(matches!(
+        input,
+        DriverInput::Packets(PacketSource::Leader(_), ..)
+    ));
 }
 
 #[tokio::test]

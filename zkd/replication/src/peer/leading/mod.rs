@@ -17,10 +17,10 @@ use zkd_proto::event::ServerState;
 use zkd_proto::ids::{LinkId, SessionId, Zxid};
 use zkd_proto::log;
 use zkd_proto::planted::{self, Planted};
+use zkd_proto::record::quorum::QuorumPacket;
 use zkd_proto::record::quorum::packet::ACKEPOCH;
 use zkd_proto::record::txn::TxnRecord;
 use zkd_proto::time::Instant;
-use zkd_state::auth::Ids;
 use zkd_state::data_state::has_no_client_changes;
 use zkd_state::metrics::Problem;
 use zkd_state::pipeline::Delivery;
@@ -48,8 +48,6 @@ pub(super) struct Leading {
     responses: PendingResponses,
     /// The sessions whose latest reconnect is an uncommitted move from an open connection.
     blocked_reads: BTreeMap<SessionId, BlockedReads>,
-    /// The identities of the last forwarded write. The next ones usually have the same.
-    forwarded_ids: Ids,
     /// The latest transaction that changed a session's timeout.
     last_session_timeout_txn: Zxid,
     transfer: Option<Transfer>,
@@ -112,7 +110,6 @@ impl Leading {
             transfer: None,
             serving: false,
             has_timed_out: false,
-            forwarded_ids: Ids::default(),
         }
     }
 
@@ -142,14 +139,7 @@ impl Leading {
         let now = core.now.instant;
         match input {
             Input::LearnerConnected(link) => self.zab.step(now, LeaderInput::Connected(link)),
-            Input::LearnerPacket(link, packet) => {
-                if packet.kind == ACKEPOCH {
-                    self.zab.snap_only_learners = core.servers_requiring_snap();
-                    self.zab.has_unused_tree = has_no_client_changes(&core.server.tree().read());
-                }
-                self.zab.step(now, LeaderInput::Packet(link, packet));
-                self.on_learner_messages(core);
-            }
+            Input::LearnerPacket(link, packet) => self.on_packet(core, link, packet),
             Input::LearnerClosed(link) => self.zab.step(now, LeaderInput::Closed(link)),
             Input::TxnsRead(link, txns) => {
                 self.zab
@@ -179,6 +169,17 @@ impl Leading {
             }
             _ => {}
         }
+    }
+
+    /// Handles a learner's packet, including the request in it.
+    pub(super) fn on_packet(&mut self, core: &mut PeerCore, link: LinkId, packet: QuorumPacket) {
+        if packet.kind == ACKEPOCH {
+            self.zab.snap_only_learners = core.servers_requiring_snap();
+            self.zab.has_unused_tree = has_no_client_changes(&core.server.tree().read());
+        }
+        self.zab
+            .step(core.now.instant, LeaderInput::Packet(link, packet));
+        self.on_learner_messages(core);
     }
 
     pub(super) fn on_timeout(&mut self, core: &mut PeerCore) {

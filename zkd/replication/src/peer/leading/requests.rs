@@ -102,15 +102,12 @@ impl Leading {
                 self.process_or_queue(core, LeaderRequest::Sync(SyncRequestOrigin::Learner(link)))
             }
             Some(op) if op.is_write() => {
-                if *self.forwarded_ids != *request.ids {
-                    self.forwarded_ids = request.ids.into();
-                }
                 let request = Request {
                     session: request.session,
                     cxid: request.cxid,
                     op,
                     payload: request.payload,
-                    ids: std::sync::Arc::clone(&self.forwarded_ids),
+                    ids: request.ids,
                     origin: Origin::Learner(request.sid),
                 };
                 self.on_request(core, request);

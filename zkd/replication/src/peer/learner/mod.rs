@@ -41,7 +41,7 @@ pub(super) struct LearnerRole {
     pub(super) state: ServerState,
     pub(super) leader: ServerId,
     pub(super) zab: Learner,
-    link: LinkId,
+    pub(super) link: LinkId,
     connected: bool,
     serving: bool,
     /// Senders of the `sync` requests in flight, oldest first. Responses have no id and are matched
@@ -197,8 +197,16 @@ impl LearnerRole {
         self.zab.poll_timeout().into_iter().chain(heartbeat).min()
     }
 
-    #[inline]
-    fn on_packet(&mut self, core: &mut PeerCore, packet: QuorumPacket) {
+    /// Records that the leader has sent something, which counts only until UPTODATE.
+    fn end_silence_while_joining(&mut self, now: Instant) {
+        if !self.serving {
+            self.silence_while_joining = (now, LeaderSilence::default());
+        }
+    }
+
+    /// Handles a packet on the connection to the leader.
+    pub(super) fn on_packet(&mut self, core: &mut PeerCore, packet: QuorumPacket) {
+        self.end_silence_while_joining(core.now.instant);
         if !core.conflicts.admit_packet(&packet) {
             return self.zab.reject_unrelated_leader();
         }
@@ -212,11 +220,9 @@ impl LearnerRole {
 
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
         let now = core.now.instant;
-        if !self.serving
-            && matches!(input, Input::LeaderPacket(link, _) | Input::LeaderSending(link)
-                | Input::LeaderSnapshot(link, ..) if link == self.link)
+        if matches!(input, Input::LeaderSending(link) | Input::LeaderSnapshot(link, ..) if link == self.link)
         {
-            self.silence_while_joining = (now, LeaderSilence::default());
+            self.end_silence_while_joining(now);
         }
 
         match input {

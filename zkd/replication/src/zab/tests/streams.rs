@@ -170,7 +170,7 @@ fn read_payload(
         }
         packet::ACKEPOCH => wire::ack_epoch(packet.zxid, wire::read_ack_epoch(packet)?),
         packet::REQUEST => wire::request(
-            &wire::read_request(packet)?,
+            &wire::read_request(packet.data.clone())?,
             packet.authinfo.as_deref().unwrap_or_default(),
         ),
         packet::PING if to_leader => wire::ping_reply(packet.zxid, &wire::read_ping_reply(packet)?),
