@@ -27,7 +27,8 @@ use zkd_proto::watch::{EventKind, WatchManager, WatchMode};
 use zkd_replication::peer::LinkDecoder;
 use zkd_replication::storage::{RealDisk, Storage, StorageOptions};
 use zkd_state::pipeline::{
-    Delivery, DriverSubmission, Prep, PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer,
+    Delivery, DriverSubmission, EncodedTxn, Prep, PrepOptions, ServerCnxn, ServerOptions, Waker,
+    ZkServer,
 };
 use zkd_state::session::SessionTracker;
 use zkd_state::tree::{DataTree, SnapshotCursor, SnapshotLoader};
@@ -140,7 +141,11 @@ impl BenchServer {
             self.txn.clear();
             record.encode(&mut Writer::new(&mut self.txn));
             let header = record.header;
-            self.server.apply(&[Delivery::Txn(record)], NOW);
+            let bytes = Bytes::copy_from_slice(&self.txn);
+            let applied = self
+                .server
+                .apply(&[Delivery::Txn(EncodedTxn { header, bytes })], NOW);
+            applied.expect("the transaction is valid");
             self.prep.on_applied(&header, &mut self.tracker);
         }
         self.cnxn.take_output(&mut self.output);

@@ -321,7 +321,10 @@ impl World {
                 DriverSubmission::Request(Request {
                     op: OpCode::Sync, ..
                 }) if local_sync => {
-                    process.zk.apply(&[Delivery::SyncDone(conn)], now);
+                    process
+                        .zk
+                        .apply(&[Delivery::SyncDone(conn)], now)
+                        .expect("there is no txn to decode");
                 }
                 submit => process.peer.step(now, submit.into()),
             }

@@ -131,7 +131,10 @@ impl World {
             }),
             digest: None,
         };
-        process.zk.apply(&[Delivery::Txn(record)], now);
+        process
+            .zk
+            .apply(&[Delivery::Txn((&record).into())], now)
+            .expect("our own txns decode");
         self.checks.coverage.diverged += 1;
         self.trace(format_args!(
             "n{id} has a znode that no transaction created"

@@ -11,7 +11,7 @@ use zkd_replication::peer::{DriverCommand, Envelope, Input, QuorumPeer, StartSer
 use zkd_replication::storage::catch_up::durable_end;
 use zkd_replication::storage::worker::SnapshotStep;
 use zkd_replication::zab::{BatchId, Outgoing, Write};
-use zkd_state::pipeline::Delivery;
+use zkd_state::pipeline::{Delivery, TxnDecodeError};
 use zkd_state::quorum::CommittedAndNextViews;
 
 use crate::check::TxnDelivery;
@@ -452,7 +452,7 @@ impl World {
                     self.record_expiry(id, &record);
                 }
                 if self.plan.mutation == Mutation::ReplyBeforeCommit && leads {
-                    self.deliver(id, &Delivery::Txn(record));
+                    self.deliver(id, &Delivery::Txn((&record).into()));
                 }
             }
         }
@@ -546,7 +546,15 @@ impl World {
 
     fn deliver(&mut self, id: ServerId, delivery: &Delivery) {
         let now = self.now_at(id);
-        let has_digest = matches!(delivery, Delivery::Txn(record) if record.digest.is_some());
+        let record = match delivery {
+            Delivery::Txn(txn) => {
+                Some(TxnRecord::from_bytes(&txn.bytes).expect("our own txns decode"))
+            }
+            _ => None,
+        };
+        let has_digest = record
+            .as_ref()
+            .is_some_and(|record| record.digest.is_some());
         if self.server(id).will_diverge && has_digest {
             self.diverge_tree(id);
         }
@@ -556,19 +564,20 @@ impl World {
         };
         let zk = std::sync::Arc::clone(&process.zk);
         let previous = zk.tree().read().last_processed_zxid();
-        if let Delivery::Txn(record) = delivery
+        if let Some(record) = &record
             && self.plan.mutation == Mutation::ReplyBeforeCommit
             && record.header.zxid <= previous
         {
             return;
         }
 
-        zk.apply(std::slice::from_ref(delivery), now);
+        zk.apply(std::slice::from_ref(delivery), now)
+            .expect("our own txns decode");
         if matches!(delivery, Delivery::GapEnds { .. }) {
             self.wake_clients_of(id);
         }
 
-        if let Delivery::Txn(record) = delivery
+        if let Some(record) = &record
             && !self.server(id).has_interim_history()
         {
             let tree = zk.tree().read();
@@ -635,17 +644,19 @@ impl Driver for SimDriver<'_> {
         self.world.queue_job(self.id, Job::Batch(writes, batch_id));
     }
 
-    fn deliver(&mut self, deliveries: &[Delivery]) {
+    fn deliver(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
         for delivery in deliveries {
             self.world.deliver(self.id, delivery);
         }
+        Ok(())
     }
 
-    fn replay(&mut self, deliveries: &[Delivery]) {
+    fn replay(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
         if !deliveries.is_empty() {
             let now = self.world.now_at(self.id);
-            self.process().zk.apply(deliveries, now);
+            self.process().zk.apply(deliveries, now)?;
         }
+        Ok(())
     }
 
     fn serve(&mut self, serving: StartServing) {

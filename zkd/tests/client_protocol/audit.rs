@@ -104,7 +104,7 @@ fn writes_in_flight_when_the_leader_is_lost_are_recorded_once() {
             let ops = ["/a", "/b"].map(|path| (OpCode::Create, create(path, b"", 0)));
             s.send(client, &frame(1, OpCode::Multi.code(), &multi(&ops)));
             if uses_failover {
-                s.server.apply(&[Delivery::GapBegins], s.now);
+                s.server.apply(&[Delivery::GapBegins], s.now).unwrap();
             } else {
                 s.server.stop_serving(ServerState::Looking);
             }

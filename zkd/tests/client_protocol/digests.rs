@@ -8,7 +8,7 @@ use zkd_proto::time::{Instant, Now};
 use zkd_state::pipeline::{Delivery, ServerOptions, ZkServer};
 
 fn session_txn(zxid: i64, tree_digest: i64) -> Delivery {
-    Delivery::Txn(TxnRecord {
+    let record = TxnRecord {
         header: TxnHeader {
             client_id: SessionId(zxid),
             cxid: Xid(0),
@@ -21,7 +21,8 @@ fn session_txn(zxid: i64, tree_digest: i64) -> Delivery {
             version: 2,
             tree_digest,
         }),
-    })
+    };
+    Delivery::Txn((&record).into())
 }
 
 #[test]
@@ -33,15 +34,21 @@ fn digest_mismatches_are_counted_while_serving_and_logged_once() {
     let correct = server.tree().read().digest();
     let mismatches = || server.metrics().digest_mismatches_count.count();
     // Mismatches do not count during learner synchronization, because the tree may be fuzzy.
-    server.apply(&[session_txn(1, correct + 1)], Now::default());
+    server
+        .apply(&[session_txn(1, correct + 1)], Now::default())
+        .unwrap();
     assert_eq!(mismatches(), 0);
     server.start_serving(ServerState::Following);
-    server.apply(&[session_txn(2, correct)], Now::default());
+    server
+        .apply(&[session_txn(2, correct)], Now::default())
+        .unwrap();
     assert_eq!(mismatches(), 0);
-    server.apply(
-        &[3, 4, 5].map(|zxid| session_txn(zxid, correct + 1)),
-        Now::default(),
-    );
+    server
+        .apply(
+            &[3, 4, 5].map(|zxid| session_txn(zxid, correct + 1)),
+            Now::default(),
+        )
+        .unwrap();
     assert_eq!(mismatches(), 3);
     let log = std::fs::read_to_string(log).unwrap();
     assert_eq!(log.matches("First digest mismatch").count(), 1, "{log}");

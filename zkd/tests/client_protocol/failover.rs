@@ -22,12 +22,13 @@ fn follower(is_audited: bool) -> (TestServer, Client) {
 }
 
 fn begin_failover(s: &TestServer) {
-    s.server.apply(&[Delivery::GapBegins], s.now);
+    s.server.apply(&[Delivery::GapBegins], s.now).unwrap();
 }
 
 fn end_failover(s: &TestServer, resends: bool) {
     s.server
-        .apply(&[Delivery::GapEnds { hands_on: resends }], s.now);
+        .apply(&[Delivery::GapEnds { hands_on: resends }], s.now)
+        .unwrap();
 }
 
 fn truncate(s: &TestServer, last: Zxid) {
@@ -116,9 +117,9 @@ fn a_session_that_has_moved_away_is_not_kept() {
         let (mut s, c) = follower(false);
         let moved =
             session_move::session_move_txn(s.session(c), ServerId(to), s.zxid.next().unwrap(), 0);
-        let mut order = [Delivery::Txn(moved), Delivery::GapBegins];
+        let mut order = [Delivery::Txn((&moved).into()), Delivery::GapBegins];
         order.rotate_left(in_failover.into());
-        s.server.apply(&order, s.now);
+        s.server.apply(&order, s.now).unwrap();
         assert_eq!(s.is_closed(c), to != 2);
     }
 }

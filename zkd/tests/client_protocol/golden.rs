@@ -336,7 +336,9 @@ fn replayed_observer_session_gives_same_txns() {
                 assert_eq!(sorted(ours), sorted(record.clone()));
                 compared += 1;
             }
-            s.server.apply(&[Delivery::Txn(record.clone())], s.now);
+            s.server
+                .apply(&[Delivery::Txn((&record).into())], s.now)
+                .unwrap();
             s.prep.on_applied(&record.header, &mut s.tracker);
         }
     }

@@ -230,15 +230,16 @@ impl TestServer {
             .prep
             .prepare(&tree, &mut self.tracker, request, self.zxid, self.now);
         self.log.push(record.clone());
-        self.uncommitted.push_back(Delivery::Txn(record));
+        self.uncommitted.push_back(Delivery::Txn((&record).into()));
     }
 
     /// Commits the oldest `count` uncommitted deliveries.
     pub(crate) fn commit(&mut self, count: usize) {
         let batch: Vec<_> = self.uncommitted.drain(..count).collect();
-        self.server.apply(&batch, self.now);
+        self.server.apply(&batch, self.now).unwrap();
         for delivery in &batch {
-            if let Delivery::Txn(record) = delivery {
+            if let Delivery::Txn(txn) = delivery {
+                let record = txn.decode().unwrap();
                 self.prep.on_applied(&record.header, &mut self.tracker);
                 if let Some(digest) = &record.digest {
                     let tree = self.server.tree().read();

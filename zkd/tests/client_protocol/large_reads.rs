@@ -271,13 +271,14 @@ fn failover_releases_only_the_shared_values_that_predate_it() {
         ]
         .concat(),
     );
-    s.server.apply(&[Delivery::GapBegins], s.now);
+    s.server.apply(&[Delivery::GapBegins], s.now).unwrap();
     s.commit(1);
     s.set_reading(c, true);
     let before = s.replies(c);
     assert!(before.len() == 1 && data(&before[0].body) == [1; 20_000]);
     s.server
-        .apply(&[Delivery::GapEnds { hands_on: true }], s.now);
+        .apply(&[Delivery::GapEnds { hands_on: true }], s.now)
+        .unwrap();
     let after = s.replies(c);
     assert!(after.len() == 2 && data(&after[1].body) == [2; 20_000]);
 }

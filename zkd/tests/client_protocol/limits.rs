@@ -26,7 +26,9 @@ fn apply(s: &mut TestServer, op: OpCode, txn: Txn) {
         txn,
         digest,
     };
-    s.server.apply(&[Delivery::Txn(record)], s.now);
+    s.server
+        .apply(&[Delivery::Txn((&record).into())], s.now)
+        .unwrap();
 }
 
 fn closing_in_parts_of(close_at_once: usize) -> TestServer {

@@ -54,9 +54,9 @@ fn run_driver(server: &ZkServer, submits: &Receiver<DriverSubmission>) {
             zxid = zxid.next().unwrap();
             let tree = server.tree().read();
             let record = prep.prepare(&tree, &mut tracker, &request, zxid, NOW);
-            batch.push(Delivery::Txn(record));
+            batch.push(Delivery::Txn((&record).into()));
         }
-        server.apply(&batch, NOW);
+        server.apply(&batch, NOW).unwrap();
         for delivery in &batch {
             if let Delivery::Txn(record) = delivery {
                 prep.on_applied(&record.header, &mut tracker);

@@ -651,7 +651,9 @@ fn reconfig_by_another_leader_returns_new_config() {
         }),
         digest: None,
     };
-    s.server.apply(&[Delivery::Txn(done)], s.now);
+    s.server
+        .apply(&[Delivery::Txn((&done).into())], s.now)
+        .unwrap();
     let reply = s.replies(c).remove(0);
     assert_eq!((reply.xid, reply.err, reply.zxid), (8, 0, 2));
     let mut from = Reader::new(&reply.body);

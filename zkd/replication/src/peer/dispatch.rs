@@ -5,8 +5,9 @@
 
 use std::collections::VecDeque;
 
+use zkd_proto::error::ExitStatus;
 use zkd_proto::event::PeerEvent;
-use zkd_state::pipeline::Delivery;
+use zkd_state::pipeline::{Delivery, TxnDecodeError};
 use zkd_state::quorum::CommittedAndNextViews;
 
 use super::{DriverCommand, Envelope, Input, Ready, StartServing, WriteBatch};
@@ -41,10 +42,10 @@ pub trait Driver {
     fn store(&mut self, writes: Vec<Write>, batch_id: BatchId);
 
     /// Applies [`Ready::deliver`], which may be empty, to the server.
-    fn deliver(&mut self, deliveries: &[Delivery]);
+    fn deliver(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError>;
 
     /// Applies [`Ready::replay`], which may be empty, to the server.
-    fn replay(&mut self, deliveries: &[Delivery]);
+    fn replay(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError>;
 
     /// Opens the server to clients.
     fn serve(&mut self, serving: StartServing);
@@ -91,8 +92,13 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
         driver.store(write, batch_id);
     }
 
-    driver.deliver(&deliver);
-    driver.replay(&replay);
+    if let Err(error) = driver
+        .deliver(&deliver)
+        .and_then(|()| driver.replay(&replay))
+    {
+        // The events describe a state that this server has not reached.
+        return Some(exit_for(&error));
+    }
     if let Some(serving) = serve {
         driver.serve(serving);
     }
@@ -101,6 +107,14 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
         driver.report(event);
     }
     exit
+}
+
+/// Returns the exit code and the reason for a committed transaction that cannot be applied.
+pub(super) fn exit_for(error: &TxnDecodeError) -> (i32, String) {
+    (
+        ExitStatus::InvalidQuorumPacket.code().into(),
+        error.to_string(),
+    )
 }
 
 /// Sends the packets that waited for the batches that `input` reports as durable. Call this before

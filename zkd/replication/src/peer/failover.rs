@@ -21,9 +21,8 @@
 use zkd_proto::event::ServerState;
 use zkd_proto::ids::{Epoch, SessionId, Zxid};
 use zkd_proto::planted::{self, Planted};
-use zkd_proto::record::txn::TxnRecord;
 use zkd_proto::time::Instant;
-use zkd_state::pipeline::Delivery;
+use zkd_state::pipeline::{Delivery, EncodedTxn};
 
 use super::{HistoryDefect, PeerCore};
 use crate::zab::{Proposal, UnappliedTail};
@@ -81,8 +80,9 @@ impl PeerCore {
     /// Applies the kept transactions, so that the tree matches the transaction log.
     pub(super) fn apply_tail(&mut self) {
         let txns = self.tail.take().into_iter().flat_map(|tail| tail.txns);
-        let records = txns.filter_map(|proposal| TxnRecord::from_bytes(&proposal.txn).ok());
-        self.out.replay.extend(records.map(Delivery::Txn));
+        let txns = txns.filter_map(|Proposal { zxid, txn }| EncodedTxn::new(zxid, txn).ok());
+        let valid = txns.filter(|txn| txn.decode().is_ok());
+        self.out.replay.extend(valid.map(Delivery::Txn));
     }
 
     /// Resumes the held connections, or closes them if this server has missed an epoch.

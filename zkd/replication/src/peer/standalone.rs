@@ -11,8 +11,7 @@ use std::collections::VecDeque;
 use zkd_proto::event::{PeerEvent, ServerState};
 use zkd_proto::ids::{ConnId, Epoch, Zxid};
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::txn::TxnRecord;
-use zkd_state::pipeline::{Delivery, Origin, Request};
+use zkd_state::pipeline::{Delivery, EncodedTxn, Origin, Request};
 use zkd_state::session::{Owner, SessionTracker};
 
 use super::txn_source::TxnSource;
@@ -35,8 +34,7 @@ pub(super) struct Standalone {
 }
 
 enum PendingRequest {
-    /// A transaction and its encoded size in bytes.
-    Txn(TxnRecord, usize),
+    Txn(EncodedTxn),
     Sync(ConnId),
 }
 
@@ -132,11 +130,14 @@ impl Standalone {
             .record_txn(request.session, self.last_zxid);
 
         let encoded = self.source.encoder.encode(&record);
-        let bytes = encoded.txn.len();
-        self.uncommitted_bytes += bytes;
+        let txn = EncodedTxn {
+            header: record.header,
+            bytes: encoded.txn.clone(),
+        };
+        self.uncommitted_bytes += txn.bytes.len();
         self.unsubmitted_writes.push(Write::Txn(encoded));
         self.requests_awaiting_disk
-            .push_back((None, PendingRequest::Txn(record, bytes)));
+            .push_back((None, PendingRequest::Txn(txn)));
     }
 
     /// Commits the requests of all batches up to `batch_id`, which are now durable.
@@ -144,9 +145,9 @@ impl Standalone {
         let is_durable = |it: &mut (Option<BatchId>, _)| it.0.is_some_and(|id| id <= batch_id);
         while let Some((_, pending)) = self.requests_awaiting_disk.pop_front_if(is_durable) {
             match pending {
-                PendingRequest::Txn(record, bytes) => {
-                    self.uncommitted_bytes -= bytes;
-                    self.source.deliver(core, record);
+                PendingRequest::Txn(txn) => {
+                    self.uncommitted_bytes -= txn.bytes.len();
+                    self.source.deliver(core, txn);
                 }
                 PendingRequest::Sync(conn) => core.out.deliver.push(Delivery::SyncDone(conn)),
             }

@@ -4,7 +4,7 @@
 use zkd_proto::ids::Zxid;
 use zkd_proto::record::txn::{TxnHeader, TxnRecord};
 use zkd_proto::time::Instant;
-use zkd_state::pipeline::{Delivery, Prep, Request};
+use zkd_state::pipeline::{Delivery, EncodedTxn, Prep, Request};
 use zkd_state::session::SessionTracker;
 
 use super::PeerCore;
@@ -65,9 +65,9 @@ impl TxnSource {
 
     /// Passes a committed transaction to the tree.
     #[inline]
-    pub(super) fn deliver(&mut self, core: &mut PeerCore, record: TxnRecord) {
-        self.delivered.push(record.header);
-        core.out.deliver.push(Delivery::Txn(record));
+    pub(super) fn deliver(&mut self, core: &mut PeerCore, txn: EncodedTxn) {
+        self.delivered.push(txn.header);
+        core.out.deliver.push(Delivery::Txn(txn));
     }
 
     /// Drops the outstanding changes of the delivered transactions, which are now in the tree.

@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use bytes::Bytes;
 use zkd_proto::ids::{LinkId, ServerId, SessionId, Zxid};
 use zkd_proto::jute::DecodeError;
 use zkd_proto::record::quorum::{QuorumPacket, packet};
@@ -248,15 +249,18 @@ impl ObserverMaster {
 
     /// Sends a committed transaction to the observers. `designated` is the next leader if the
     /// transaction is a reconfiguration.
-    pub(crate) fn inform(&mut self, committed: &Proposal, designated: Option<ServerId>) {
+    pub(crate) fn inform(&mut self, zxid: Zxid, txn: &Bytes, designated: Option<ServerId>) {
         let Some(history) = &mut self.history else {
             return;
         };
-        history.committed.push(committed.clone());
-        history.last_txn = committed.zxid;
+        history.committed.push(Proposal {
+            zxid,
+            txn: txn.clone(),
+        });
+        history.last_txn = zxid;
         if let Some(leader) = designated {
             for feed in self.links.values_mut().flat_map(|link| &mut link.feed) {
-                feed.designate(committed.zxid, leader);
+                feed.designate(zxid, leader);
             }
         }
         self.advance_feeds();

@@ -342,7 +342,7 @@ impl DriverMetrics {
     fn record_commits(&mut self, deliveries: &[Delivery], state: ServerState, now: Now) {
         let metrics = &self.metrics;
         let headers = deliveries.iter().filter_map(|delivery| match delivery {
-            Delivery::Txn(record) => Some(&record.header),
+            Delivery::Txn(txn) => Some(&txn.header),
             _ => None,
         });
         let count = headers.clone().count() as u64;
@@ -449,7 +449,10 @@ mod tests {
 
     fn committing(records: &[TxnRecord]) -> Ready {
         Ready {
-            deliver: records.iter().cloned().map(Delivery::Txn).collect(),
+            deliver: records
+                .iter()
+                .map(|record| Delivery::Txn(record.into()))
+                .collect(),
             ..Ready::default()
         }
     }

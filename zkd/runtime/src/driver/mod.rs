@@ -30,7 +30,7 @@ use zkd_replication::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
 use zkd_replication::peer::{DriverCommand, Envelope, Input, PeerConfig, QuorumPeer, StartServing};
 use zkd_replication::zab::learner::LearnerKind;
 use zkd_replication::zab::{BatchId, Outgoing, Write};
-use zkd_state::pipeline::{Delivery, ZkServer};
+use zkd_state::pipeline::{Delivery, TxnDecodeError, ZkServer};
 use zkd_state::quorum::CommittedAndNextViews;
 
 use self::metrics::DriverMetrics;
@@ -398,12 +398,13 @@ impl RuntimeDriver {
         }
     }
 
-    fn apply(&self, deliveries: &[Delivery]) {
+    fn apply(&self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
         if !deliveries.is_empty() {
             let begin_us = clock::monotonic_us();
-            self.server.apply(deliveries, clock::now());
+            self.server.apply(deliveries, clock::now())?;
             self.metrics.record_applied(deliveries, begin_us);
         }
+        Ok(())
     }
 
     /// Opens or closes the learner port to match the role, and returns the addresses of a newly
@@ -569,14 +570,15 @@ impl Driver for RuntimeDriver {
         }
     }
 
-    fn deliver(&mut self, deliveries: &[Delivery]) {
+    fn deliver(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
         self.metrics.record_proposals_dispatched();
-        self.apply(deliveries);
+        self.apply(deliveries)?;
         self.slow_log.flush(self.server.metrics(), deliveries);
+        Ok(())
     }
 
-    fn replay(&mut self, deliveries: &[Delivery]) {
-        self.apply(deliveries);
+    fn replay(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
+        self.apply(deliveries)
     }
 
     fn serve(&mut self, serving: StartServing) {

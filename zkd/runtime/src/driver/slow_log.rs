@@ -98,7 +98,7 @@ impl SlowLog {
             }
         }
         let last_zxid = applied.iter().rev().find_map(|delivery| match delivery {
-            Delivery::Txn(record) => Some(record.header.zxid),
+            Delivery::Txn(txn) => Some(txn.header.zxid),
             _ => None,
         });
         let is_applied = |batch: &mut BatchTimes| Some(*batch.zxids.end()) <= last_zxid;

@@ -10,7 +10,7 @@ use zkd_config::AdminConfig;
 use zkd_proto::jute::{DecodeError, Reader, Record};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::MultiHeader;
-use zkd_proto::record::txn::Txn;
+use zkd_proto::record::txn::TxnRef;
 
 use super::SummaryValue;
 use super::activity::operations;
@@ -136,21 +136,19 @@ impl Namespaces {
     }
 
     /// Counts the changes of a transaction that was applied without an error.
-    pub(crate) fn record_txn(&self, txn: &Txn) {
+    pub(crate) fn record_txn(&self, txn: &TxnRef<'_>) {
         match txn {
-            Txn::Create(txn) => self.record_write(&txn.path, txn.data.as_deref()),
-            Txn::CreateTtl(txn) => self.record_write(&txn.path, txn.data.as_deref()),
-            Txn::CreateContainer(txn) => self.record_write(&txn.path, txn.data.as_deref()),
-            Txn::SetData(txn) => self.record_write(&txn.path, txn.data.as_deref()),
-            Txn::Delete(txn) => self.record_write(&txn.path, None),
-            Txn::CloseSession(txn) => {
-                for path in txn.paths.iter().flatten() {
+            TxnRef::Create(create) => self.record_write(&create.path, create.data),
+            TxnRef::SetData { path, data, .. } => self.record_write(path, *data),
+            TxnRef::Delete { path } => self.record_write(path, None),
+            TxnRef::CloseSession { paths } => {
+                for path in paths.as_deref().unwrap_or_default() {
                     self.record_write(path, None);
                 }
             }
-            Txn::Multi(multi) => {
-                for op in &multi.ops {
-                    let body = op.data.as_deref().unwrap_or_default();
+            TxnRef::Multi(ops) => {
+                for op in ops {
+                    let body = op.data.unwrap_or_default();
                     let _ = self.record_multi_op(op.kind, &mut Reader::new(body));
                 }
             }

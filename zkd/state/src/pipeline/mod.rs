@@ -34,6 +34,7 @@ pub mod admission;
 pub mod audit;
 mod close_reason;
 mod connection;
+mod encoded_txn;
 mod keeper;
 mod output;
 mod prep;
@@ -47,6 +48,7 @@ mod stats;
 use bytes::Bytes;
 pub use close_reason::CloseReason;
 pub use connection::{OutputStatus, ReadInterest, ServerCnxn};
+pub use encoded_txn::{EncodedTxn, TxnDecodeError};
 pub use keeper::KeeperSupport;
 pub use output::{OUTPUT_PAUSE_BYTES, Output};
 pub use prep::{Prep, PrepOptions};
@@ -55,7 +57,6 @@ pub use stats::{ConnectionStats, Latency, ServerStats};
 use zkd_config::{FeatureConfig, ThrottleConfig};
 use zkd_proto::ids::{ConnId, ServerId, SessionId, Xid, Zxid};
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::txn::TxnRecord;
 
 use crate::auth::{AuthConfig, Ids};
 use crate::session::Owner;
@@ -161,7 +162,7 @@ pub enum DriverSubmission {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
     /// A committed transaction.
-    Txn(TxnRecord),
+    Txn(EncodedTxn),
     /// The connection's oldest pending `sync` request is complete: every transaction proposed
     /// before it has been delivered.
     SyncDone(ConnId),

@@ -11,7 +11,7 @@ use zkd_proto::jute::{Record, Writer};
 use zkd_proto::record::data::Stat;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{MultiHeader, xid};
-use zkd_proto::record::txn::{Txn, TxnRecord};
+use zkd_proto::record::txn::{TxnRecordRef, TxnRef};
 
 use super::output::Output;
 use crate::tree::{EventKind, TxnResult, TxnResultBody};
@@ -131,12 +131,19 @@ pub(super) fn append_txn_reply(
 }
 
 /// Appends the response to a `reconfig` request: the new configuration and the `Stat` of its znode.
-pub(super) fn reconfig_reply(out: &mut Vec<u8>, xid: Xid, record: &TxnRecord, applied: &TxnResult) {
+pub(super) fn reconfig_reply(
+    out: &mut Vec<u8>,
+    xid: Xid,
+    record: &TxnRecordRef<'_>,
+    applied: &TxnResult,
+) {
     let frame = OpenReplyFrame::open(out, xid, record.header.zxid);
     match (&record.txn, &applied.body) {
-        (Txn::SetData(set), TxnResultBody::Stat(stat)) if applied.err == ErrorCode::Ok => {
+        (TxnRef::SetData { data, .. }, TxnResultBody::Stat(stat))
+            if applied.err == ErrorCode::Ok =>
+        {
             let mut out_body = Writer::new(out);
-            out_body.buffer(set.data.as_deref());
+            out_body.buffer(*data);
             stat.encode(&mut out_body);
             frame.close(out);
         }

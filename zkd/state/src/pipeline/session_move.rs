@@ -11,7 +11,7 @@
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::{ServerId, SessionId, Xid, Zxid};
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::record::txn::{ErrorTxn, Txn, TxnHeader, TxnRecord, TxnRecordRef, TxnRef};
 
 /// Placeholder for server ids that are too large to encode. It matches no server.
 const UNENCODABLE_SERVER_ID: i32 = 1 << 24;
@@ -37,10 +37,10 @@ pub fn session_move_txn(session: SessionId, to: ServerId, zxid: Zxid, wall_ms: i
 
 /// Returns whether `record` moves its session to `server`, or `None` if it is not a session move.
 #[must_use]
-pub fn is_move_to(record: &TxnRecord, server: ServerId) -> Option<bool> {
+pub fn is_move_to(record: &TxnRecordRef<'_>, server: ServerId) -> Option<bool> {
     let cxid = record.header.cxid.0;
     let is_move = cxid <= i32::MIN + UNENCODABLE_SERVER_ID
-        && matches!(&record.txn, Txn::Error(error) if error.code == ErrorCode::SessionMoved.code());
+        && matches!(&record.txn, TxnRef::Error(error) if error.code == ErrorCode::SessionMoved.code());
     is_move.then(|| encode_server_id(server) == Some(cxid - i32::MIN))
 }
 

@@ -641,13 +641,14 @@ fn writes_in_flight_take_effect_once_across_a_failover() {
     s.hold = true;
     s.send(c, &frame(1, REMOVE_RECURSIVE, &path_version("/a", 9)));
     s.send(c, &frame(2, CREATE_IF_NOT_EXISTS, &create("/a", b"", 0)));
-    s.server.apply(&[Delivery::GapBegins], s.now);
+    s.server.apply(&[Delivery::GapBegins], s.now).unwrap();
     // The first write is in the new leader's history, and the second is lost.
     s.commit(1);
     s.change_leader();
     let txn_count = s.log.len();
     s.server
-        .apply(&[Delivery::GapEnds { hands_on: true }], s.now);
+        .apply(&[Delivery::GapEnds { hands_on: true }], s.now)
+        .unwrap();
     s.release();
     let replies = s.replies(c).into_iter();
     let replies: Vec<_> = replies.map(|it| (it.xid, it.err, it.body)).collect();

@@ -18,7 +18,9 @@ use zkd_replication::storage::{Storage, StorageError, StorageOptions};
 use zkd_replication::zab::{BatchId, Write};
 use zkd_sim::FaultyDisk;
 use zkd_state::auth::AuthConfig;
-use zkd_state::pipeline::{Delivery, PrepOptions, ServerCnxn, ServerOptions, Waker, ZkServer};
+use zkd_state::pipeline::{
+    Delivery, PrepOptions, ServerCnxn, ServerOptions, TxnDecodeError, Waker, ZkServer,
+};
 use zkd_state::quorum::{CommittedAndNextViews, ReconfigRules, View};
 
 static ENSEMBLE: LazyLock<View> = LazyLock::new(|| {
@@ -296,12 +298,12 @@ impl Driver for FuzzServer {
         self.batches.push_back((writes, batch_id));
     }
 
-    fn deliver(&mut self, deliveries: &[Delivery]) {
-        self.zk.apply(deliveries, self.now);
+    fn deliver(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
+        self.zk.apply(deliveries, self.now)
     }
 
-    fn replay(&mut self, deliveries: &[Delivery]) {
-        self.zk.apply(deliveries, self.now);
+    fn replay(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
+        self.zk.apply(deliveries, self.now)
     }
 
     fn serve(&mut self, serving: StartServing) {

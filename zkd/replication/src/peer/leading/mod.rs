@@ -19,11 +19,10 @@ use zkd_proto::log;
 use zkd_proto::planted::{self, Planted};
 use zkd_proto::record::quorum::QuorumPacket;
 use zkd_proto::record::quorum::packet::ACKEPOCH;
-use zkd_proto::record::txn::TxnRecord;
 use zkd_proto::time::Instant;
 use zkd_state::data_state::has_no_client_changes;
 use zkd_state::metrics::Problem;
-use zkd_state::pipeline::Delivery;
+use zkd_state::pipeline::{Delivery, EncodedTxn};
 use zkd_state::session::SessionTracker;
 
 use self::early_reads::BlockedReads;
@@ -41,8 +40,6 @@ use crate::zab::{History, Proposal, ReadTxns, StepDownReason, ZabPhase};
 pub(super) struct Leading {
     pub(super) zab: Leader,
     source: TxnSource,
-    /// Uncommitted proposals in decoded form, in zxid order, so that a commit needs no decoding.
-    uncommitted_txns: VecDeque<TxnRecord>,
     /// Requests that arrived while nothing could be proposed, in arrival order.
     backlog: VecDeque<LeaderRequest>,
     responses: PendingResponses,
@@ -102,7 +99,6 @@ impl Leading {
         Self {
             zab,
             source: TxnSource::new(core, core.grace().ms()),
-            uncommitted_txns: VecDeque::new(),
             backlog: VecDeque::new(),
             responses: PendingResponses::default(),
             blocked_reads: BTreeMap::new(),
@@ -247,11 +243,12 @@ impl Leading {
             // response before the session's next write.
             core.out.deliver.reserve(ready.committed.len());
             let mut synced = ready.synced_after.into_iter().zip(ready.synced).peekable();
-            for index in 0..=ready.committed.len() {
+            let mut committed = ready.committed.into_iter();
+            for index in 0..=committed.len() {
                 while let Some((_, conn)) = synced.next_if(|(before, _)| *before <= index) {
                     core.out.deliver.push(Delivery::SyncDone(conn));
                 }
-                if let Some(proposal) = ready.committed.get(index) {
+                if let Some(proposal) = committed.next() {
                     self.commit(core, proposal);
                 }
             }
@@ -290,17 +287,13 @@ impl Leading {
         }
     }
 
-    /// Delivers the oldest prepared transaction, which Zab has just committed.
-    fn commit(&mut self, core: &mut PeerCore, proposal: &Proposal) {
-        let record = self.uncommitted_txns.pop_front();
-        let record = record.expect("every committed transaction was proposed by this leader");
-        assert!(
-            record.header.zxid == proposal.zxid,
-            "txns commit in the order they were proposed"
-        );
+    /// Delivers a transaction that Zab has just committed.
+    fn commit(&mut self, core: &mut PeerCore, proposal: Proposal) {
+        let txn = EncodedTxn::new(proposal.zxid, proposal.txn);
+        let txn = txn.expect("this leader has encoded the header of every proposal");
         core.report_if_first_commit(proposal.zxid);
-        self.forget_committed_move(&record.header);
-        self.source.deliver(core, record);
+        self.forget_committed_move(&txn.header);
+        self.source.deliver(core, txn);
     }
 
     /// Starts serving after a quorum has acknowledged NEWLEADER.

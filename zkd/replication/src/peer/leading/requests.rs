@@ -178,7 +178,7 @@ impl Leading {
             LeaderRequest::Write(request) => {
                 let mut record = self.source.prepare(core, &request, zxid);
                 self.fail_as_moved_if_not_owner(&request, &mut record);
-                self.propose(record);
+                self.propose(&record);
             }
             LeaderRequest::Reconfig(request, is_second) => {
                 self.reconfigure(core, &request, is_second, zxid)
@@ -214,7 +214,7 @@ impl Leading {
         drop(tree);
 
         self.fail_as_moved_if_not_owner(request, &mut record);
-        let proposal = self.track_proposal(record);
+        let proposal = self.track_proposal(&record);
         core.set_next_view(next.clone());
         match next {
             Some(next) => self.zab.propose_view(proposal, next),
@@ -238,7 +238,7 @@ impl Leading {
         let is_synced = |rule: &_| self.zab.has_synced_quorum(rule);
         let next = rules.next_view(&core.config.view, request, zxid, is_synced)?;
 
-        let proposal = self.track_proposal(TxnRecord {
+        let proposal = self.track_proposal(&TxnRecord {
             header: TxnHeader {
                 client_id: SessionId::NONE,
                 cxid: Xid(0),
@@ -259,13 +259,12 @@ impl Leading {
         Ok(())
     }
 
-    /// Encodes `record` as a proposal, and keeps the decoded form until it is committed.
-    pub(super) fn track_proposal(&mut self, record: TxnRecord) -> Proposal {
-        let proposal = self.source.encoder.encode(&record);
+    /// Encodes `record` as a proposal, and records it as the latest transaction of its session.
+    pub(super) fn track_proposal(&mut self, record: &TxnRecord) -> Proposal {
+        let proposal = self.source.encoder.encode(record);
         self.source
             .sessions
             .record_txn(record.header.client_id, proposal.zxid);
-        self.uncommitted_txns.push_back(record);
         proposal
     }
 }

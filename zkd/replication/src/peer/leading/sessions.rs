@@ -271,7 +271,7 @@ impl Leading {
         if has_new_timeout {
             // Apache ZooKeeper keeps the new timeout in the leader's memory only. Here connections
             // and leases outlast the leader, so the next one must find it in the database.
-            self.propose(session_timeout_change_txn(session, timeout_ms, zxid, now));
+            self.propose(&session_timeout_change_txn(session, timeout_ms, zxid, now));
             self.last_session_timeout_txn = zxid;
             free_zxid = self.zab.next_zxid();
         }
@@ -282,7 +282,7 @@ impl Leading {
                 Owner::Local => core.server.options().server_id,
             };
             match free_zxid {
-                Some(zxid) => self.propose(session_move_txn(session, to, zxid, now)),
+                Some(zxid) => self.propose(&session_move_txn(session, to, zxid, now)),
                 // The epoch has no zxid left. This response and all later ones are never sent, and
                 // the clients reconnect under the next leader.
                 None => {
@@ -295,7 +295,7 @@ impl Leading {
         (true, self.last_session_timeout_txn)
     }
 
-    pub(super) fn propose(&mut self, record: TxnRecord) {
+    pub(super) fn propose(&mut self, record: &TxnRecord) {
         let proposal = self.track_proposal(record);
         self.zab.propose(proposal);
     }

@@ -213,7 +213,7 @@ impl Leading {
         let zxid = self
             .next_zxid_or_step_down(core)
             .ok_or(TransferError::Busy)?;
-        Ok(self.track_proposal(TxnRecord {
+        Ok(self.track_proposal(&TxnRecord {
             header: TxnHeader {
                 client_id: SessionId::NONE,
                 cxid: Xid(0),

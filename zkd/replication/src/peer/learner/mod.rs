@@ -13,23 +13,23 @@ mod reconfig;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use zkd_proto::error::ExitStatus;
 use zkd_proto::event::ServerState;
 use zkd_proto::ids::{LinkId, ServerId, SessionId, Zxid};
 use zkd_proto::log;
 use zkd_proto::planted::{self, Planted};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::quorum::QuorumPacket;
-use zkd_proto::record::txn::TxnRecord;
 use zkd_proto::time::Instant;
-use zkd_state::pipeline::Delivery;
+use zkd_state::pipeline::{Delivery, EncodedTxn, TxnDecodeError};
 use zkd_state::quorum::View;
 use zkd_state::tree::DataTree;
 
 use self::pending_requests::{PendingRenewal, Requester};
 use super::looking::NextRole;
 use super::startup_load::StartupLoad;
-use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, RecoveredState, Role};
+use super::{
+    DriverCommand, Envelope, HistoryDefect, Input, PeerCore, RecoveredState, Role, dispatch,
+};
 use crate::election::LeaderSilence;
 use crate::storage::RecoveredData;
 use crate::zab::learner::{Learner, LearnerConfig, LearnerInput, LearnerKind};
@@ -353,8 +353,8 @@ impl LearnerRole {
         }
         match self.process_ready(core, ready) {
             Ok(()) => self.check_role_end(core),
-            Err(reason) => {
-                core.out.exit = Some((ExitStatus::InvalidQuorumPacket.code().into(), reason));
+            Err(error) => {
+                core.out.exit = Some(dispatch::exit_for(&error));
                 (Role::Learner(self), false)
             }
         }
@@ -389,9 +389,13 @@ impl LearnerRole {
         (role, true)
     }
 
-    /// Turns Zab's output into actions for the driver. Fails if a committed transaction cannot be
-    /// decoded.
-    fn process_ready(&mut self, core: &mut PeerCore, ready: LearnerReady) -> Result<(), String> {
+    /// Turns Zab's output into actions for the driver. Fails if a committed transaction has no
+    /// header.
+    fn process_ready(
+        &mut self,
+        core: &mut PeerCore,
+        ready: LearnerReady,
+    ) -> Result<(), TxnDecodeError> {
         self.apply_reconfigs(core, &ready);
         if let Some(batch_id) = ready.batch_id {
             self.track_disk_mismatch_batch(core, &ready.write, batch_id);
@@ -413,11 +417,12 @@ impl LearnerRole {
         // before the session's next write.
         core.out.deliver.reserve(ready.committed.len());
         let mut synced_after = ready.synced_after.into_iter().peekable();
-        for index in 0..=ready.committed.len() {
+        let mut committed = ready.committed.into_iter();
+        for index in 0..=committed.len() {
             while synced_after.next_if(|before| *before <= index).is_some() {
                 self.on_sync_response(core);
             }
-            if let Some(proposal) = ready.committed.get(index) {
+            if let Some(proposal) = committed.next() {
                 self.commit(core, proposal, ready.designated)?;
             }
         }
@@ -488,21 +493,19 @@ impl LearnerRole {
     fn commit(
         &mut self,
         core: &mut PeerCore,
-        proposal: &Proposal,
+        proposal: Proposal,
         designated: Option<ServerId>,
-    ) -> Result<(), String> {
+    ) -> Result<(), TxnDecodeError> {
         let zxid = proposal.zxid;
-        let record = TxnRecord::from_bytes(&proposal.txn).map_err(|error| {
-            format!("failed to decode transaction {zxid} from the leader: {error}")
-        })?;
+        let txn = EncodedTxn::new(zxid, proposal.txn)?;
         core.report_if_first_commit(zxid);
-        let kind = record.header.kind;
+        let kind = txn.header.kind;
         let designated = designated.filter(|_| kind == OpCode::Reconfig.code());
-        self.observers.inform(proposal, designated);
+        self.observers.inform(zxid, &txn.bytes, designated);
         if kind == OpCode::CloseSession.code() {
-            self.reconnected_via.remove(&record.header.client_id);
+            self.reconnected_via.remove(&txn.header.client_id);
         }
-        core.out.deliver.push(Delivery::Txn(record));
+        core.out.deliver.push(Delivery::Txn(txn));
         Ok(())
     }
 

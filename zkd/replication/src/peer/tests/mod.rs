@@ -200,7 +200,7 @@ impl TestLeader {
     fn outcomes(&self) -> Vec<(Xid, ErrorCode)> {
         let writes = self.proposed[1..]
             .iter()
-            .filter(|record| session_move::is_move_to(record, ServerId(1)).is_none());
+            .filter(|record| session_move::is_move_to(&record.to_ref(), ServerId(1)).is_none());
         writes
             .map(|record| match record.txn {
                 Txn::Error(ErrorTxn { code }) => (record.header.cxid, code),

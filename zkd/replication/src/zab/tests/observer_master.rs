@@ -35,7 +35,7 @@ fn master(last: Zxid) -> ObserverMaster {
 #[test]
 fn observer_is_synchronized_and_its_requests_are_forwarded() {
     let mut master = master(z(1, 1));
-    master.inform(&txn(z(2, 1)), None);
+    master.inform(z(2, 1), &txn(z(2, 1)).txn, None);
     receive(&mut master, ack(z(2, 1)));
     assert_eq!(
         take_sent_kinds(&mut master),
@@ -58,7 +58,7 @@ fn observer_is_synchronized_and_its_requests_are_forwarded() {
 #[test]
 fn newleader_follows_what_is_committed_while_a_snapshot_is_sent() {
     let mut master = master(Zxid::ZERO);
-    master.inform(&txn(z(2, 1)), None);
+    master.inform(z(2, 1), &txn(z(2, 1)).txn, None);
     master.on_snapshot_sent(LINK, &serving_follower(), &view(3));
     assert_eq!(
         take_sent_kinds(&mut master),
@@ -123,7 +123,7 @@ fn master_with_backlog() -> ObserverMaster {
     let mut master = master(z(1, 1));
     receive(&mut master, ack(z(2, 0)));
     master.limits.link_window = 0;
-    (1..=600).for_each(|counter| master.inform(&txn(z(2, counter)), None));
+    (1..=600).for_each(|counter| master.inform(z(2, counter), &txn(z(2, counter)).txn, None));
     master.send.clear();
     master
 }

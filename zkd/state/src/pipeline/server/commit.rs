@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bytes::Bytes;
 use parking_lot::MutexGuard;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::event::ServerState;
@@ -11,7 +12,7 @@ use zkd_proto::ids::{ConnId, ServerId, SessionId, Zxid};
 use zkd_proto::log;
 use zkd_proto::planted::{self, Planted};
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::txn::{Txn, TxnRecord};
+use zkd_proto::record::txn::{Txn, TxnRecord, TxnRecordRef, TxnRef};
 use zkd_proto::time::Instant;
 
 use super::events::{EventBlock, may_receive_event};
@@ -104,11 +105,11 @@ enum SessionEffect {
 
 impl SessionEffect {
     #[inline]
-    fn of(record: &TxnRecord, this_server: ServerId) -> Self {
+    fn of(record: &TxnRecordRef<'_>, this_server: ServerId) -> Self {
         match &record.txn {
-            Txn::CreateSession(txn) if txn.timeout_ms == 0 => Self::BeginClose,
-            Txn::CreateSession(_) => Self::Open,
-            Txn::CloseSession(_) => Self::Close,
+            TxnRef::CreateSession(txn) if txn.timeout_ms == 0 => Self::BeginClose,
+            TxnRef::CreateSession(_) => Self::Open,
+            TxnRef::CloseSession { .. } => Self::Close,
             _ => session_move::is_move_to(record, this_server)
                 .map_or(Self::Write, |is_here| Self::Move { is_here }),
         }
@@ -174,7 +175,7 @@ impl<'a> CommitBatch<'a> {
     fn change_tree_with_many_events(
         &mut self,
         tree: &mut DataTree,
-        record: &TxnRecord,
+        record: &TxnRecordRef<'_>,
     ) -> TxnResult {
         self.collects_events = true;
         let applied = self.change_tree(tree, record);
@@ -196,7 +197,7 @@ impl<'a> CommitBatch<'a> {
     /// A mismatch is counted and, once per epoch, logged. If zkd computed the digest, it also marks
     /// the tree as diverged. Mismatches are ignored until the server leads or follows, because a
     /// tree from a fuzzy snapshot may still be catching up.
-    fn compare_digest(&self, tree: &DataTree, record: &TxnRecord) {
+    fn compare_digest(&self, tree: &DataTree, record: &TxnRecordRef<'_>) {
         let Some(expected) = record.digest.filter(|d| d.version == digest::VERSION) else {
             return;
         };
@@ -240,7 +241,7 @@ impl<'a> CommitBatch<'a> {
     }
 
     /// Returns true if the planted bug [`Planted::DigestSkipped`] corrupts this transaction.
-    fn planted_bug_corrupts_txn(&self, record: &TxnRecord) -> bool {
+    fn planted_bug_corrupts_txn(&self, record: &TxnRecordRef<'_>) -> bool {
         planted::is(Planted::DigestSkipped)
             && self.server.options.server_id.0 % 3 == 2
             && record.header.zxid.counter().is_multiple_of(16)
@@ -277,7 +278,7 @@ impl<'a> CommitBatch<'a> {
 
     /// Responds to the requests that precede the one that `record` completes, so that this request
     /// is at the front of its queue.
-    fn respond_to_earlier_requests(&mut self, tree: &DataTree, record: &TxnRecord) {
+    fn respond_to_earlier_requests(&mut self, tree: &DataTree, record: &TxnRecordRef<'_>) {
         let Some(cnxn) = self
             .registry
             .by_session
@@ -293,21 +294,17 @@ impl<'a> CommitBatch<'a> {
         }
     }
 
-    /// Applies one transaction to the tree, and records it in the metrics and the audit log.
+    /// Applies one transaction to the tree, and records it in the metrics.
     #[inline]
-    fn change_tree(&mut self, tree: &mut DataTree, record: &TxnRecord) -> TxnResult {
-        self.audit_deletions(tree, record);
+    fn change_tree(&mut self, tree: &mut DataTree, record: &TxnRecordRef<'_>) -> TxnResult {
         let applied = if self.planted_bug_corrupts_txn(record) {
             let mut stamped = record.clone();
             stamped.header.time += 1;
-            tree.apply(&stamped, self)
+            tree.apply_ref(&stamped, self)
         } else {
-            tree.apply(record, self)
+            tree.apply_ref(record, self)
         };
         self.compare_digest(tree, record);
-        if let Some(audit) = &self.server.unaudited_writes {
-            audit.on_txn(record, &applied);
-        }
         if applied.err == ErrorCode::Ok {
             self.server.metrics.namespaces.record_txn(&record.txn);
         }
@@ -315,20 +312,40 @@ impl<'a> CommitBatch<'a> {
     }
 
     /// Applies one transaction, queues its watch events, and responds if its session is connected
-    /// to this server.
-    pub(super) fn apply_txn(&mut self, tree: &mut DataTree, record: &TxnRecord) {
+    /// to this server. `record` borrows from `encoded`.
+    pub(super) fn apply_txn(
+        &mut self,
+        tree: &mut DataTree,
+        record: &TxnRecordRef<'_>,
+        encoded: &Bytes,
+    ) {
         let session = record.header.client_id;
         if self.server.outstanding_tracker.has_ready_responses() || self.registry.in_failover {
             self.respond_to_earlier_requests(tree, record);
         }
+
+        let audited = self.server.options.auth.audit.is_some().then(|| TxnRecord {
+            header: record.header,
+            txn: record
+                .txn
+                .clone()
+                .into_owned(|part| encoded.slice_ref(part)),
+            digest: record.digest,
+        });
+        if let Some(record) = &audited {
+            self.audit_deletions(tree, record);
+        }
         let applied = match &record.txn {
-            Txn::Multi(_) => self.change_tree_with_many_events(tree, record),
-            Txn::CloseSession(_) => {
+            TxnRef::Multi(_) => self.change_tree_with_many_events(tree, record),
+            TxnRef::CloseSession { .. } => {
                 self.registry.renegotiated_timeouts.remove(&session);
                 self.change_tree_with_many_events(tree, record)
             }
             _ => self.change_tree(tree, record),
         };
+        if let (Some(audit), Some(record)) = (&self.server.unaudited_writes, &audited) {
+            audit.on_txn(record, &applied);
+        }
 
         let Some(cnxn) = self.registry.by_session.get(&session).cloned() else {
             return;

@@ -48,7 +48,7 @@ use super::keeper::{KeeperExtensions, KeeperSupport, warn_about_hidden_znodes};
 use super::read::ReadContext;
 use super::read::cache::ResponseCache;
 use super::stats::{BatchStats, ConnectionStats, ServerStats};
-use super::{Delivery, ServerOptions, Waker};
+use super::{Delivery, ServerOptions, TxnDecodeError, Waker};
 use crate::auth::sasl::NonceKey;
 use crate::data_state::DataStatus;
 use crate::metrics::Metrics;
@@ -629,12 +629,15 @@ impl ZkServer {
 
     /// Applies `deliveries` to the tree in order, and queues the watch events and responses for
     /// clients.
-    pub fn apply(&self, deliveries: &[Delivery], now: Now) {
+    ///
+    /// # Errors
+    /// If a transaction cannot be decoded. Only the deliveries before it are then applied.
+    pub fn apply(&self, deliveries: &[Delivery], now: Now) -> Result<(), TxnDecodeError> {
         let mut tree = self.lock_counting_contention(self.tree.try_write(), || self.tree.write());
         let mut batch = CommitBatch::new(self, now.instant);
-        for delivery in deliveries {
+        let result = deliveries.iter().try_for_each(|delivery| {
             match delivery {
-                Delivery::Txn(record) => batch.apply_txn(&mut tree, record),
+                Delivery::Txn(txn) => batch.apply_txn(&mut tree, &txn.decode()?, &txn.bytes),
                 Delivery::GapBegins => {
                     // Events that are held back must not extend a reference that may be sent.
                     batch.events.seal();
@@ -646,7 +649,8 @@ impl ZkServer {
                 Delivery::Revalidated { session, valid } => batch.on_revalidated(*session, *valid),
                 Delivery::Readable { session, after } => batch.on_readable(&tree, *session, *after),
             }
-        }
+            Ok(())
+        });
 
         let (to_wake, stats) = batch.finish();
         (self.outstanding_tracker.window).record_completed(
@@ -661,6 +665,7 @@ impl ZkServer {
         for cnxn in to_wake {
             cnxn.wake();
         }
+        result
     }
 
     /// Returns the server-wide statistics.

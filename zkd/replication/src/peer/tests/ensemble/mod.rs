@@ -15,6 +15,7 @@ use zkd_config::FeatureConfig;
 use zkd_proto::event::{PeerEvent, ServerState};
 use zkd_proto::record::proto::{ConnectRequest, SetDataRequest};
 use zkd_proto::time::Now;
+use zkd_state::pipeline::TxnDecodeError;
 use zkd_state::pipeline::{ServerCnxn, Waker};
 use zkd_state::quorum::CommittedAndNextViews;
 use zkd_state::tree::SnapshotCursor;
@@ -363,17 +364,18 @@ impl Driver for Ensemble {
         }
     }
 
-    fn deliver(&mut self, deliveries: &[Delivery]) {
+    fn deliver(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
         self.host(self.current)
             .delivered
             .extend_from_slice(deliveries);
-        self.replay(deliveries);
+        self.replay(deliveries)
     }
 
-    fn replay(&mut self, deliveries: &[Delivery]) {
+    fn replay(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
         if !deliveries.is_empty() {
-            self.server(self.current).apply(deliveries, self.now);
+            self.server(self.current).apply(deliveries, self.now)?;
         }
+        Ok(())
     }
 
     fn serve(&mut self, serving: StartServing) {

@@ -3,6 +3,8 @@
 use zkd_proto::record::proto::ReconfigRequest;
 use zkd_state::quorum::ReconfigRules;
 
+use zkd_proto::record::txn::TxnRef;
+
 use super::*;
 use crate::peer::looking::NextRole;
 use crate::storage::RecoveredData;
@@ -170,11 +172,14 @@ fn acknowledge_removal(sid: i64) -> Ensemble {
 fn a_write_waits_exactly_until_the_reconfiguration_is_committed() {
     let ready = acknowledge_removal(1).peer(3).ready();
     assert_eq!(ready.batches.len(), 1);
-    let [Delivery::Txn(record)] = &ready.deliver[..] else {
+    let [Delivery::Txn(txn)] = &ready.deliver[..] else {
         panic!("{:?}", ready.deliver);
     };
     // Apache ZooKeeper gives the config znode this version.
-    assert!(matches!(&record.txn, Txn::SetData(it) if it.version == -1));
+    assert!(matches!(
+        txn.decode().unwrap().txn,
+        TxnRef::SetData { version: -1, .. }
+    ));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod heartbeats;
 mod observers;
+mod packets;
 mod roles;
 mod sessions;
 mod snapshots;
@@ -16,7 +17,7 @@ use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::quorum::{QuorumPacket, packet};
 use zkd_proto::record::txn::{CreateSessionTxn, SetDataTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 use zkd_proto::time::{Instant, Now};
-use zkd_state::pipeline::{Delivery, Origin, Request, ServerOptions, ZkServer};
+use zkd_state::pipeline::{Delivery, Origin, Request, ServerOptions, TxnDecodeError, ZkServer};
 use zkd_state::quorum::{CommittedAndNextViews, ReconfigRules, View};
 use zkd_state::tree::{DataTree, digest};
 
@@ -119,13 +120,13 @@ impl Driver for Follower {
         self.actions.written.extend(writes);
     }
 
-    fn deliver(&mut self, deliveries: &[Delivery]) {
+    fn deliver(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
         self.actions.delivered.extend_from_slice(deliveries);
-        self.server.apply(deliveries, self.now);
+        self.server.apply(deliveries, self.now)
     }
 
-    fn replay(&mut self, deliveries: &[Delivery]) {
-        self.server.apply(deliveries, self.now);
+    fn replay(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {
+        self.server.apply(deliveries, self.now)
     }
 
     fn serve(&mut self, serving: StartServing) {

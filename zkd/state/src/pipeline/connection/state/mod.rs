@@ -44,7 +44,7 @@ use zkd_proto::jute::{Reader, Writer};
 use zkd_proto::log;
 use zkd_proto::planted::{self, Planted};
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::txn::TxnRecord;
+use zkd_proto::record::txn::TxnRecordRef;
 use zkd_proto::time::Instant;
 
 pub(crate) use self::activity::CompletedRequest;
@@ -291,7 +291,7 @@ impl ConnectionState {
     pub(crate) fn on_txn_applied(
         &mut self,
         read_ctx: &ReadContext<'_>,
-        record: &TxnRecord,
+        record: &TxnRecordRef<'_>,
         applied: &TxnResult,
         now: Instant,
         stats: &mut BatchStats<'_>,

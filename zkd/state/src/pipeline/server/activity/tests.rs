@@ -72,7 +72,9 @@ impl TestServer {
             let record = (self.prep).prepare(&tree, &mut self.sessions, &request, zxid, self.now);
             drop(tree);
             self.now.instant = self.now.instant + COMMIT_MS;
-            self.server.apply(&[Delivery::Txn(record)], self.now);
+            self.server
+                .apply(&[Delivery::Txn((&record).into())], self.now)
+                .unwrap();
         }
         cnxn.take_output(&mut out);
         (frame.len() as u64, out.len() as u64)

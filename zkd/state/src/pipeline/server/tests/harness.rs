@@ -141,7 +141,7 @@ impl TestServer {
                     let tree = self.server.tree().read();
                     let record = self.prep.prepare(&tree, tracker, &request, zxid, now);
                     self.prep.on_applied(&record.header, tracker);
-                    Delivery::Txn(record)
+                    Delivery::Txn((&record).into())
                 }
             },
             DriverSubmission::Revalidate {
@@ -152,7 +152,7 @@ impl TestServer {
                 Delivery::Revalidated { session, valid }
             }
         };
-        self.server.apply(&[delivery], now);
+        self.server.apply(&[delivery], now).unwrap();
     }
 
     pub(super) fn commit_all(&mut self) {

@@ -58,19 +58,25 @@ fn digest_mismatch_persists_until_tree_is_accepted_or_replaced() {
             tree_digest: server.tree().read().digest(),
         }),
     };
-    server.apply(&[Delivery::Txn(record.clone())], Now::default());
+    server
+        .apply(&[Delivery::Txn((&record).into())], Now::default())
+        .unwrap();
     assert!(!server.is_diverged());
     record.header.zxid = Zxid(2);
     record.digest.as_mut().unwrap().tree_digest += 1;
     assert!(server.can_snapshot());
-    server.apply(&[Delivery::Txn(record.clone())], Now::default());
+    server
+        .apply(&[Delivery::Txn((&record).into())], Now::default())
+        .unwrap();
     assert!(server.is_diverged() && !server.can_snapshot());
     server.disregard_digests();
     assert!(server.is_diverged() && server.can_snapshot());
     server.clear_digest_mismatch();
     assert!(!server.is_diverged());
     record.header.zxid = Zxid(3);
-    server.apply(&[Delivery::Txn(record)], Now::default());
+    server
+        .apply(&[Delivery::Txn((&record).into())], Now::default())
+        .unwrap();
     assert!(server.is_diverged());
     server.replace_tree(DataTree::new());
     assert!(!server.is_diverged());

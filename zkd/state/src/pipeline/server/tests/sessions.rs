@@ -17,7 +17,9 @@ fn with_local_sessions() -> TestServer {
 
 fn move_session(s: &TestServer, client: &Client, to: ServerId) {
     let record = session_move_txn(client.cnxn.session(), to, s.next_zxid(), 0);
-    s.server.apply(&[Delivery::Txn(record)], s.now);
+    s.server
+        .apply(&[Delivery::Txn((&record).into())], s.now)
+        .unwrap();
 }
 
 #[test]
