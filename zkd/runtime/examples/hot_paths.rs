@@ -21,17 +21,20 @@ use zkd_proto::jute::{Record, Writer};
 use zkd_proto::record::data::Acl;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::quorum::{QuorumPacket, packet};
-use zkd_proto::record::txn::{CreateTxn, DeleteTxn, SetDataTxn, Txn, TxnHeader, TxnRecord};
+use zkd_proto::record::txn::{
+    CreateTxn, DeleteTxn, SetDataTxn, Txn, TxnHeader, TxnRecord, TxnRecordRef,
+};
 use zkd_proto::time::{Instant, Now};
 use zkd_proto::watch::{EventKind, WatchManager, WatchMode};
 use zkd_replication::peer::LinkDecoder;
 use zkd_replication::storage::{RealDisk, Storage, StorageOptions};
+use zkd_replication::zab::PacketRun;
 use zkd_state::pipeline::{
     Delivery, DriverSubmission, EncodedTxn, Prep, PrepOptions, ServerCnxn, ServerOptions, Waker,
     ZkServer,
 };
 use zkd_state::session::SessionTracker;
-use zkd_state::tree::{DataTree, SnapshotCursor, SnapshotLoader};
+use zkd_state::tree::{DataTree, SnapshotCursor, SnapshotLoader, StreamLoader};
 
 /// Number of znodes in each test tree.
 const ZNODES: usize = 1000;
@@ -39,19 +42,30 @@ const ZNODES: usize = 1000;
 const BATCH: usize = 32;
 /// Number of watchers per znode.
 const WATCHERS: usize = 100;
+/// Number of paths in a request or response, which then needs no share of the clients' memory.
+const LISTED_PATHS: usize = 500;
+/// Flags of a create request.
+const PERSISTENT: i32 = 0;
+const EPHEMERAL: i32 = 1;
 
 /// Name of a hot path and the function that runs it for a number of rounds.
 type HotPath = (&'static str, fn(usize));
 
-const PATHS: [HotPath; 8] = [
+const PATHS: [HotPath; 14] = [
     ("read", read),
     ("write", write),
+    ("list-changed", list_changed),
+    ("get-ephemerals", get_ephemerals),
+    ("set-watches", set_watches),
+    ("replay", replay),
     ("apply-set", apply_set),
     ("apply-create-delete", apply_create_delete),
     ("watch-trigger", watch_trigger),
+    ("packet-encode", packet_encode),
     ("packet-decode", packet_decode),
     ("log-append", log_append),
     ("snapshot", snapshot),
+    ("snap-load", snap_load),
 ];
 
 fn main() -> ExitCode {
@@ -123,8 +137,8 @@ impl BenchServer {
         bench
     }
 
-    /// Processes one encoded request and discards the encoded response.
-    fn round_trip(&mut self, request: &[u8]) {
+    /// Processes one encoded request, and returns the length of the response.
+    fn round_trip(&mut self, request: &[u8]) -> usize {
         self.input.extend_from_slice(request);
         self.cnxn
             .on_bytes(&self.server, &mut self.input, NOW, &mut self.submits);
@@ -149,8 +163,9 @@ impl BenchServer {
             self.prep.on_applied(&header, &mut self.tracker);
         }
         self.cnxn.take_output(&mut self.output);
-        black_box(&self.output);
+        let length = black_box(&self.output).len();
         self.output.clear();
+        length
     }
 }
 
@@ -184,6 +199,63 @@ fn write(rounds: usize) {
         .collect();
     for request in requests.iter().cycle().take(rounds) {
         bench.round_trip(request);
+    }
+}
+
+/// In each round, one name of a parent that has just changed is listed.
+fn list_changed(rounds: usize) {
+    let mut bench = BenchServer::new();
+    let list = request(Xid(1), OpCode::GetChildren, |out| {
+        out.string("/p");
+        out.bool(false);
+    });
+    for at in 0..rounds / ZNODES {
+        bench.round_trip(&create_request(&path(ZNODES + at), PERSISTENT));
+        assert!(bench.round_trip(&list) > ZNODES, "the list must be sent");
+    }
+}
+
+/// In each round, one ephemeral is listed.
+fn get_ephemerals(rounds: usize) {
+    let mut bench = BenchServer::new();
+    for at in 0..LISTED_PATHS {
+        bench.round_trip(&create_request(&path(ZNODES + at), EPHEMERAL));
+    }
+    let list = request(Xid(1), OpCode::GetEphemerals, |out| out.string("/"));
+    for _ in 0..rounds / LISTED_PATHS {
+        assert!(
+            bench.round_trip(&list) > LISTED_PATHS,
+            "the list must be sent"
+        );
+    }
+}
+
+/// In each round, one watch is restored.
+fn set_watches(rounds: usize) {
+    let mut bench = BenchServer::new();
+    let paths = Vec::from_iter((0..LISTED_PATHS).map(path));
+    let restore = request(Xid(1), OpCode::SetWatches, |out| {
+        out.long(i64::MAX);
+        for list in [&paths[..], &[], &[]] {
+            out.vector(Some(list));
+        }
+    });
+    for _ in 0..rounds / LISTED_PATHS {
+        assert!(bench.round_trip(&restore) > 0, "the server must respond");
+    }
+}
+
+/// In each round, one create is decoded and applied, as from the transaction log.
+fn replay(rounds: usize) {
+    let log = (0..ZNODES).map(|at| record(at + 1, OpCode::Create, create(&path(at))).to_vec());
+    let log = Vec::from_iter(log);
+    for _ in 0..rounds / ZNODES {
+        let mut tree = DataTree::new();
+        tree.apply(&record(0, OpCode::Create, create("/p")), &mut ());
+        for txn in &log {
+            tree.replay(&TxnRecordRef::from_slice(txn).expect("the transaction is valid"));
+        }
+        black_box(tree);
     }
 }
 
@@ -229,6 +301,17 @@ fn watch_trigger(rounds: usize) {
             "every watcher must be notified"
         );
         notified.clear();
+    }
+}
+
+fn packet_encode(rounds: usize) {
+    let txn = txn_bytes();
+    for _ in 0..rounds / BATCH {
+        let mut run = PacketRun::default();
+        for _ in 0..BATCH {
+            run.push(packet::PROPOSAL, Zxid(1 << 32), Some(&[&txn]), None);
+        }
+        black_box(run.into_bytes());
     }
 }
 
@@ -287,6 +370,29 @@ fn snapshot(rounds: usize) {
         loader.feed(&body).expect("the snapshot body is valid");
         black_box(loader.finish().expect("the snapshot is complete"));
     }
+}
+
+/// In each round, one znode is loaded as from a SNAP.
+fn snap_load(rounds: usize) {
+    let tree = tree();
+    let mut body = Vec::new();
+    let mut cursor = SnapshotCursor::new();
+    while !cursor.next_chunk(&tree, &mut body, 256) {}
+
+    for _ in 0..rounds / ZNODES {
+        let mut loader = StreamLoader::default();
+        loader.feed(&body).expect("the snapshot body is valid");
+        black_box(loader.finish().expect("the snapshot is complete"));
+    }
+}
+
+fn create_request(path: &str, flags: i32) -> Vec<u8> {
+    request(Xid(1), OpCode::Create, |out| {
+        out.string(path);
+        out.buffer(None);
+        out.vector(Some(&Acl::open()));
+        out.int(flags);
+    })
 }
 
 fn tree() -> DataTree {

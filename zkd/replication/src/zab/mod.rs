@@ -64,7 +64,7 @@ use zkd_proto::record::data::Id;
 use zkd_proto::record::quorum::QuorumPacket;
 use zkd_state::quorum::View;
 
-use self::packet_run::PacketRun;
+pub use self::packet_run::PacketRun;
 
 /// A serialized transaction with its zxid.
 #[derive(Clone, Debug, PartialEq, Eq)]
