@@ -60,7 +60,7 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
     let Ready {
         view,
         control,
-        mut send,
+        send,
         batches,
         deliver,
         replay,
@@ -75,13 +75,7 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
     for control in control {
         driver.control(control);
     }
-
-    // The client of a lone write waits for its response, but not for the COMMITs. Proposals and the
-    // commits of a larger batch go first, so that the other servers work in parallel.
-    let responds_first = batches.is_empty() && matches!(deliver[..], [Delivery::Txn(_)]);
-    if !responds_first {
-        driver.send_all(std::mem::take(&mut send));
-    }
+    driver.send_all(send);
 
     for batch in batches {
         let WriteBatch {
@@ -105,7 +99,6 @@ pub fn execute(driver: &mut impl Driver, ready: Ready) -> Option<(i32, String)> 
         // The events describe a state that this server has not reached.
         return Some(exit_for(&error));
     }
-    driver.send_all(send);
     if let Some(serving) = serve {
         driver.serve(serving);
     }

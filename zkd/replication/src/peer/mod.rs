@@ -307,8 +307,7 @@ pub struct Ready {
     pub view: Option<Box<CommittedAndNextViews>>,
     /// Connections to open or close, and disk reads to start, before anything is sent.
     pub control: Vec<DriverCommand>,
-    /// Messages that may be sent immediately. They follow `deliver` if that is a lone transaction
-    /// and there is no batch.
+    /// Messages that may be sent immediately.
     pub send: Vec<Envelope>,
     /// Write batches, to be stored in order.
     pub batches: Vec<WriteBatch>,

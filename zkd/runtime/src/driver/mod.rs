@@ -1,8 +1,9 @@
 //! The event loop that drives the peer: it feeds inputs in and executes each `Ready` through
 //! [`dispatch`]. It makes no protocol decisions.
 //!
-//! These changes were tried, and none gained more than 10 %: sending COMMITs with the next
-//! proposal, and prefetching the znodes of a batch. `io_uring` made a single write slower.
+//! These changes were tried, and none gained more than 10 %: sending the response before the
+//! COMMITs, sending COMMITs with the next proposal, and prefetching the znodes of a batch.
+//! `io_uring` made a single write slower.
 
 pub(crate) mod dynamic_config;
 pub(crate) mod metrics;
