@@ -214,12 +214,7 @@ impl StatusSource {
                     expires_wall_ms: expiry.as_ref().map(|expires| expires(id, timeout_ms)),
                 })
                 .collect();
-            status.ephemerals = tree
-                .sessions()
-                .keys()
-                .map(|&id| (id, tree.ephemerals(id).collect::<Vec<_>>()))
-                .filter(|(_, paths)| !paths.is_empty())
-                .collect();
+            status.ephemerals = tree.ephemerals_by_session().collect();
         }
 
         if query.watched {
@@ -392,11 +387,11 @@ impl StatusSource {
                 .append_data_watch_page(at, &mut by_conn);
             tokio::task::yield_now().await;
         }
-        let connections = self.server.connection_stats().into_iter();
-        let sessions: BTreeMap<ConnId, SessionId> =
-            connections.map(|stats| (stats.id, stats.session)).collect();
+        let sessions = self.server.connection_sessions();
         let by_session = |conns: Vec<ConnId>| {
-            let sessions = conns.iter().filter_map(|conn| sessions.get(conn).copied());
+            let sessions = conns
+                .into_iter()
+                .filter_map(|conn| sessions.get(&conn).copied());
             sessions.collect()
         };
         let watched = by_conn.into_iter();

@@ -347,6 +347,16 @@ impl DataTree {
         ids.map(move |&id| paths.path_of(id).to_owned())
     }
 
+    /// Returns [`Self::ephemerals`] for each global session that has some.
+    pub fn ephemerals_by_session(&self) -> impl Iterator<Item = (SessionId, Vec<String>)> {
+        let mut paths = SiblingPaths::new(&self.arena);
+        self.sessions.keys().filter_map(move |session| {
+            let ids = self.ephemerals.get(session).filter(|ids| !ids.is_empty())?;
+            let owned = ids.iter().map(|&id| paths.path_of(id).to_owned());
+            Some((*session, owned.collect()))
+        })
+    }
+
     /// Passes each path of [`Self::ephemerals`] to `visit`, until that returns `None`. This
     /// allocates nothing for each path.
     pub(crate) fn visit_ephemerals(

@@ -706,6 +706,16 @@ impl ZkServer {
         registry.by_id.values().map(|cnxn| cnxn.stats()).collect()
     }
 
+    /// Returns the session of every connection.
+    #[must_use]
+    pub fn connection_sessions(&self) -> HashMap<ConnId, SessionId> {
+        let registry = self.registry.lock();
+        let connections = registry.by_id.iter();
+        connections
+            .map(|(id, cnxn)| (*id, cnxn.session()))
+            .collect()
+    }
+
     /// Counts a connection's first packet: a connect request or a four-letter word.
     pub(super) fn count_first_packet(&self) {
         self.stats.local().lock().packets_received += 1;
