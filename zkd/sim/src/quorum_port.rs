@@ -220,8 +220,8 @@ impl World {
         self.execute_ready(at.server);
     }
 
-    /// Steps the peer with the packets of `batch`, until their link closes. Unless `is_batched`, the
-    /// limit on undelivered transactions interrupts each run after one packet.
+    /// Steps the peer with the packets of `batch`, until their link closes. Unless `is_batched`,
+    /// the limit on undelivered transactions interrupts each run after one packet.
     fn deliver_batch(&mut self, at: LinkEnd, batch: &PacketBatch, is_batched: bool) {
         let source = if at.link.0 >= FIRST_OUTGOING_ID {
             PacketSource::Leader(at.link)

@@ -57,8 +57,8 @@ impl BatchPackets<'_> {
         self.reader.is_empty()
     }
 
-    /// Returns the packets for [`QuorumPeer::step_run`](super::QuorumPeer::step_run), if such packets
-    /// come next. Those that the caller does not take from the run remain in this iterator.
+    /// Returns the packets for [`QuorumPeer::step_run`](super::QuorumPeer::step_run), if such
+    /// packets come next. Those that the caller does not take from the run remain in this iterator.
     #[inline]
     pub fn next_run(&mut self) -> Option<impl Iterator<Item = QuorumPacket>> {
         if !starts_with_run(self.reader.rest()) {

@@ -1,8 +1,8 @@
 //! Runs of outgoing packets.
 //!
 //! Each write costs a REQUEST, and a PROPOSAL, an ACK and a COMMIT per follower. Zab encodes these
-//! packets as it creates them, so that a whole run passes through the driver as one value. The bytes
-//! are those of the single packets.
+//! packets as it creates them, so that a whole run passes through the driver as one value. The
+//! bytes are those of the single packets.
 
 use bytes::Bytes;
 use zkd_proto::ids::{LinkId, Zxid};

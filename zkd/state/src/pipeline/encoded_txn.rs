@@ -1,7 +1,8 @@
 //! The form in which a committed transaction waits to be applied.
 //!
 //! Decoded transactions that wait in a queue would each hold allocations, which defeats the
-//! allocator's cache. The body is therefore decoded only as it is applied, and borrows from the bytes.
+//! allocator's cache. The body is therefore decoded only as it is applied, and borrows from the
+//! bytes.
 
 use bytes::Bytes;
 use zkd_proto::ids::Zxid;

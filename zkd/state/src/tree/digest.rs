@@ -18,7 +18,8 @@ const COPIED_BYTES_MAX: usize = 256;
 
 /// A hasher without input. Cloning it avoids detecting the CPU's features again.
 static HASHER: LazyLock<Hasher> = LazyLock::new(Hasher::new);
-/// A hasher whose register starts at 0, so that the complement of its result is linear in its input.
+/// A hasher whose register starts at 0, so that the complement of its result is linear in its
+/// input.
 static LINEAR_HASHER: LazyLock<Hasher> = LazyLock::new(|| Hasher::new_with_initial(u32::MAX));
 
 /// Returns true if the znode at `path` is included in the digest. Descendants of `/zookeeper`

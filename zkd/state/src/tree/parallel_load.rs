@@ -95,8 +95,8 @@ impl NodeDecoder {
         Ok(progress)
     }
 
-    /// Appends one znode to `out`. Returns false if it is out of order; the decoder can then only be
-    /// passed to [`SnapshotLoader::rejoin_decoder`].
+    /// Appends one znode to `out`. Returns false if it is out of order; the decoder can then only
+    /// be passed to [`SnapshotLoader::rejoin_decoder`].
     pub(super) fn try_append(&mut self, node: &StoredNode<'_>, out: &mut DecodedNodes) -> bool {
         self.state.decode_node(node, out).is_some()
     }

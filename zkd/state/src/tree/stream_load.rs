@@ -1,8 +1,9 @@
 //! Loads the body of a snapshot that can be read only once, such as a SNAP.
 //!
-//! It runs both stages of [`super::parallel_load`] on one thread, because indexing znodes in batches
-//! avoids most cache misses. It accepts the same input as [`SnapshotLoader::feed`], and builds the
-//! same tree: from the first znode that is not in depth-first order, it continues without batches.
+//! It runs both stages of [`super::parallel_load`] on one thread, because indexing znodes in
+//! batches avoids most cache misses. It accepts the same input as [`SnapshotLoader::feed`], and
+//! builds the same tree: from the first znode that is not in depth-first order, it continues
+//! without batches.
 
 use zkd_proto::jute::{DecodeError, Reader};
 
@@ -90,8 +91,8 @@ impl StreamLoader {
     }
 }
 
-/// Returns a copy of a tree in which siblings have the same name, by loading its znodes again one by
-/// one. No server sends a znode twice, so the time and memory for this do not matter.
+/// Returns a copy of a tree in which siblings have the same name, by loading its znodes again one
+/// by one. No server sends a znode twice, so the time and memory for this do not matter.
 #[cold]
 fn merge_duplicates(tree: &DataTree) -> Result<DataTree, DecodeError> {
     let mut cursor = SnapshotCursor::new();

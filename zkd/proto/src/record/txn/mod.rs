@@ -63,8 +63,8 @@ record! {
     }
 }
 
-/// Declares the owned body in a variant of [`Txn`], which is named after its [`OpCode`]. The body is
-/// encoded as its fields in order, and decoded by [`TxnRef::decode`].
+/// Declares the owned body in a variant of [`Txn`], which is named after its [`OpCode`]. The body
+/// is encoded as its fields in order, and decoded by [`TxnRef::decode`].
 macro_rules! owned_body {
     ($($(#[$meta:meta])* pub struct $name:ident in $variant:ident {
         $($(#[$fmeta:meta])* pub $field:ident: $type:ty,)*
