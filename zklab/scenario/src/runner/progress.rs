@@ -3,6 +3,7 @@
 //! The case never waits for its reader, because a slow terminal would change the timing.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use zklab_base::time_text::format_offset;
 
@@ -23,6 +24,7 @@ struct ProgressState {
 struct ActivityState {
     id: u64,
     text: String,
+    began: Instant,
     /// The part of the activity that the supervisor has reported last.
     detail: Option<String>,
 }
@@ -51,15 +53,16 @@ impl CaseProgress {
         lines.unwrap_or_default()
     }
 
-    /// Describes the newest activity that has not ended.
+    /// Describes the newest activity that has not ended, and returns when it began.
     #[must_use]
-    pub fn current(&self) -> Option<String> {
+    pub fn current(&self) -> Option<(String, Instant)> {
         let state = self.state()?;
         let activity = state.activities.last()?;
-        Some(match &activity.detail {
+        let text = match &activity.detail {
             Some(detail) => format!("{}: {detail}", activity.text),
             None => activity.text.clone(),
-        })
+        };
+        Some((text, activity.began))
     }
 
     /// Adds a line about something that happened at a time on the event timeline.
@@ -79,6 +82,7 @@ impl CaseProgress {
             state.activities.push(ActivityState {
                 id,
                 text: text.into(),
+                began: Instant::now(),
                 detail: None,
             });
         }
@@ -127,13 +131,14 @@ mod tests {
     fn newest_activity_that_has_not_ended_is_current() {
         let progress = CaseProgress::recording();
         let first = progress.begin("restart");
+        let (_, began) = progress.current().unwrap();
         let set_detail = progress.detail_setter();
         let second = progress.begin("exec");
         set_detail("n2".to_owned());
-        assert_eq!(progress.current().unwrap(), "exec");
+        assert_eq!(progress.current().unwrap().0, "exec");
 
         drop(second);
-        assert_eq!(progress.current().unwrap(), "restart: n2");
+        assert_eq!(progress.current(), Some(("restart: n2".to_owned(), began)));
         drop(first);
         assert_eq!(progress.current(), None);
     }

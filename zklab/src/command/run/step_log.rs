@@ -30,8 +30,6 @@ struct RunningCase {
     folder: String,
     label: String,
     progress: CaseProgress,
-    /// The current activity, and when it was first seen.
-    current: Option<(String, Instant)>,
 }
 
 impl StepLog {
@@ -50,7 +48,6 @@ impl StepLog {
             folder: pending.folder.clone(),
             label: pending.label(),
             progress,
-            current: None,
         });
     }
 
@@ -72,7 +69,7 @@ impl StepLog {
 
         let mut message = self.totals.clone();
         for case in &self.cases {
-            if let Some((activity, _)) = &case.current {
+            if let Some((activity, _)) = case.progress.current() {
                 message += &format!("\n  {}: {activity}", case.label);
             }
         }
@@ -89,18 +86,17 @@ impl StepLog {
         } else {
             self.cases.len()
         };
-        for case in self.cases.iter_mut().take(shown_count) {
+        for case in self.cases.iter().take(shown_count) {
             let steps = case.progress.take_lines();
             if self.is_sequential {
                 lines.extend(steps);
             }
 
-            case.update_current(now);
-            let Some((activity, since)) = &case.current else {
+            let Some((activity, since)) = case.progress.current() else {
                 continue;
             };
             if is_silent && !has_bar {
-                let seconds = (now - *since).as_secs();
+                let seconds = (now - since).as_secs();
                 let label = if self.is_sequential {
                     String::new()
                 } else {
@@ -115,14 +111,5 @@ impl StepLog {
             self.last_output = now;
         }
         lines
-    }
-}
-
-impl RunningCase {
-    fn update_current(&mut self, now: Instant) {
-        let activity = self.progress.current();
-        if activity.as_ref() != self.current.as_ref().map(|(text, _)| text) {
-            self.current = activity.map(|text| (text, now));
-        }
     }
 }
