@@ -99,6 +99,8 @@ pub(crate) struct SimServer {
     pub(crate) diverged_epoch: Epoch,
     /// Whether the database was removed and has not yet been replaced.
     pub(crate) lost_its_data: bool,
+    /// True once the operator has run `zkd data keep` because no witness was left.
+    pub(crate) has_kept_data: bool,
     /// Whether a lost log volume was reported, and the `identity` files do not record the new one yet.
     pub(crate) has_unrecorded_log_volume: bool,
     /// The disk is slower than usual until this time.
@@ -249,6 +251,7 @@ impl SimServer {
             has_diverged: false,
             diverged_epoch: Epoch(0),
             lost_its_data: false,
+            has_kept_data: false,
             has_unrecorded_log_volume: false,
             slow_until_us: 0,
             disk_busy_since_us: None,

@@ -81,6 +81,10 @@ impl World {
             .filter(has_roster)
             .map(|server| server.id);
         for id in BTreeSet::from_iter(with_roster.chain(witnesses)) {
+            // The wait is reported until an election succeeds, which more restarts would prevent.
+            if std::mem::replace(&mut self.server(id).has_kept_data, true) {
+                continue;
+            }
             self.trace(format_args!("operator: keeps the data of n{id}"));
             self.restart(id, 1_000);
             let server = self.server(id);
