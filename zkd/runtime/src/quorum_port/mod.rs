@@ -64,6 +64,8 @@ const SNAP_PROGRESS_NOTIFY_INTERVAL: Duration = Duration::from_millis(20);
 const CLOSE_GRACE: Duration = Duration::from_millis(500);
 /// Number of znodes in a SNAP that are serialized per acquisition of the tree's read lock.
 const SNAPSHOT_CHUNK_NODES: usize = 512;
+/// Time after which the sender of a SNAP lets other tasks run. A fast learner never blocks it.
+const SNAPSHOT_TURN: Duration = Duration::from_millis(2);
 /// Delays between attempts to dial a leader that is not listening yet, in ms. A learner is often
 /// early by less than 1 ms.
 const DIAL_PAUSES_MS: [u64; 10] = [1, 1, 1, 2, 2, 5, 10, 25, 50, 100];
@@ -598,7 +600,13 @@ async fn write_snapshot(
 ) -> std::io::Result<()> {
     let mut bytes = QuorumPacket::without_payload(packet::SNAP, zxid).to_vec();
     let mut cursor = SnapshotCursor::new();
+    let mut turn_began = Instant::now();
     loop {
+        if turn_began.elapsed() >= SNAPSHOT_TURN {
+            tokio::task::yield_now().await;
+            turn_began = Instant::now();
+        }
+
         let is_complete = {
             let tree = server.tree().read();
             if outbox.is_closed() || !cursor.belongs_to(&tree) {
