@@ -13,7 +13,7 @@
 # Docker without buildx runs every stage up to the target, and has no --chmod or --mount. The stages
 # of the lab therefore come after those of the server.
 ARG BASE=debian:bookworm-slim
-ARG RUST=rust:1.95-bookworm
+ARG RUST=rust:1.100-bookworm
 ARG BINARIES=compiled
 
 FROM ${RUST} AS compiled

@@ -308,7 +308,7 @@ impl ConfigBuilder {
         self.problems.push(Problem {
             place: property.place.clone(),
             key: Some(property.key.clone()),
-            value: Some(property.value.clone()).filter(|_| !is_secret),
+            value: (!is_secret).then(|| property.value.clone()),
             what,
         });
     }

@@ -16,7 +16,7 @@ const MASK: u64 = (1 << 48) - 1;
 pub fn session_password(session: SessionId) -> [u8; 16] {
     let mut state = ((session.0 ^ SEED_XOR_MASK).cast_unsigned() ^ MULTIPLIER) & MASK;
     let mut out = [0; 16];
-    for word in out.chunks_exact_mut(4) {
+    for word in out.as_chunks_mut::<4>().0 {
         state = (state.wrapping_mul(MULTIPLIER).wrapping_add(0xB)) & MASK;
         // `nextBytes` takes the upper 32 of the 48 bits, lowest byte first.
         word.copy_from_slice(&(state >> 16).to_le_bytes()[..4]);

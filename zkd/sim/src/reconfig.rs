@@ -66,7 +66,7 @@ impl World {
             // change.
             let staying = next.unwrap_or(view).verifier().voters().iter().copied();
             let mut side: Vec<_> = staying.collect();
-            side.extend(Some(id).filter(|_| self.prng.one_in(2)));
+            side.extend(self.prng.one_in(2).then_some(id));
             self.trace(format_args!("{side:?} are cut off"));
             self.partition(&side, Directions::BOTH);
         }

@@ -162,7 +162,6 @@ fn run_internal_command() -> Option<ExitCode> {
 }
 
 /// Runs `zklab` and returns its exit code.
-#[must_use]
 pub fn main() -> ExitCode {
     let asked_us = now_us();
     if let Some(exit) = run_internal_command() {

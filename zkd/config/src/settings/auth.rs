@@ -488,7 +488,7 @@ pub(super) const TABLE: &[Setting] = &[
         expected_value_text: "a comma-separated list of ensemble names",
         parse_and_store: |config, value| {
             let names = value.split(',').map(|name| name.trim().to_owned());
-            config.auth.ensemble_names = Some(names.collect()).filter(|_| !value.is_empty());
+            config.auth.ensemble_names = (!value.is_empty()).then(|| names.collect());
             Some(())
         },
         format_value: |config| Some(config.auth.ensemble_names.as_ref()?.join(",")),

@@ -276,7 +276,7 @@ fn listeners(config: &Config) -> Vec<ListenerAddress<'_>> {
         .collect();
 
     for address in config.my_spec().iter().flat_map(|own| &own.addresses) {
-        let host = Some(address.host.as_str()).filter(|_| !config.quorum_listen_on_all_ips);
+        let host = (!config.quorum_listen_on_all_ips).then_some(address.host.as_str());
         listeners.push(("the quorum port", host, address.quorum_port));
         listeners.push(("the election port", host, address.election_port));
     }

@@ -14,7 +14,7 @@ impl World {
     /// Chooses the servers that miss a restore: observers, and a voter if the others are a quorum.
     /// Nothing can keep out a server without an id.
     pub(super) fn choose_servers_to_miss_restore(&mut self) -> Vec<ServerId> {
-        let voter = Some(self.any_voter()).filter(|_| can_lose_one(&self.profile));
+        let voter = can_lose_one(&self.profile).then_some(self.any_voter());
         let observers = self.profile.servers().skip(self.profile.voters());
         let mut missing = Vec::from_iter(observers.chain(voter));
         missing.retain(|id| {

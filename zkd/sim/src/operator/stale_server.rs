@@ -43,10 +43,7 @@ impl World {
             StaleStep::Start => match self.epoch_behind(id) {
                 Some((leader, epoch)) => {
                     let has_pause = self.start_stale_server(id, leader);
-                    (
-                        StaleStep::Restart(Some(epoch).filter(|_| !has_pause)),
-                        5_000_000,
-                    )
+                    (StaleStep::Restart((!has_pause).then_some(epoch)), 5_000_000)
                 }
                 None => (StaleStep::Discard, 0),
             },

@@ -66,7 +66,7 @@ impl Timeline {
             Selection::At(point @ Point::Zxid(zxid)) => {
                 let is_snapshot = self.snapshots.iter().any(|s| s.zxid == zxid);
                 let is_known = self.txn_count(zxid, zxid) == 1 || is_snapshot;
-                (point, Some(zxid).filter(|_| is_known))
+                (point, is_known.then_some(zxid))
             }
             Selection::Before(point @ Point::Zxid(zxid)) => (point, self.predecessor(zxid)),
             Selection::At(point @ Point::Time(time)) => (point, self.zxid_at(time)?),

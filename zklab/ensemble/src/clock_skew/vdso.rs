@@ -126,8 +126,10 @@ fn symbol_offset(elf: &[u8], name: &str) -> Option<usize> {
     };
     let names = section(read_u32(symbols, 0x28)?).and_then(contents)?;
 
-    let found = contents(symbols)?
-        .chunks_exact(SYMBOL_BYTES)
+    let (entries, _) = contents(symbols)?.as_chunks::<SYMBOL_BYTES>();
+    let found = entries
+        .iter()
+        .map(|entry| entry.as_slice())
         .find(|symbol| {
             let entry_name = read_u32(symbol, 0).and_then(|at| names.get(at..));
             entry_name.is_some_and(|own| {

@@ -91,7 +91,7 @@ impl ServiceChecks {
         &self,
         executor: &Executor,
         name: &str,
-    ) -> Result<(), ProgramResult> {
+    ) -> Result<(), Box<ProgramResult>> {
         let Some(command) = &self.ready else {
             return Ok(());
         };
@@ -116,12 +116,12 @@ impl ServiceChecks {
 
             let ms = begin.elapsed().as_secs_f64() * 1e3;
             let command = conceal_command(command);
-            return Err(ProgramResult {
+            return Err(Box::new(ProgramResult {
                 command,
                 end,
                 ms,
                 ..attempt
-            });
+            }));
         }
     }
 
@@ -136,7 +136,7 @@ impl ServiceChecks {
             let _ = call_step(&executor.lab, &action, &StepOptions::default()).await;
         }
         let result = match self.await_ready(executor, "recovery").await {
-            Err(attempt) => Some(attempt),
+            Err(attempt) => Some(*attempt),
             Ok(()) => self.run_verification(&executor.programs).await,
         };
         (executor.records().facts.steps.programs).extend(result.map(|result| (result, true)));

@@ -119,7 +119,7 @@ pub(crate) async fn run_with_faults(
 ) -> Result<CommandOutcome, LabError> {
     let mut signals = Signals::listen()?;
     let unready = tokio::select! {
-        ready = options.service.await_ready(executor, "readiness") => ready.err(),
+        ready = options.service.await_ready(executor, "readiness") => ready.err().map(|attempt| *attempt),
         _ = signals.next() => {
             executor.programs.kill_leftovers();
             return Err(LabError::new(Exit::Interrupted, "interrupted before the command started"));

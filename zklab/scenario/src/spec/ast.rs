@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use jsonc_parser::common::Ranged;
 use jsonc_parser::{CollectOptions, ParseOptions, ast, parse_to_ast};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -131,7 +132,7 @@ fn parse_json(text: &str) -> Result<Table, SyntaxError> {
 fn json_table(object: ast::Object<'_>) -> Result<Table, SyntaxError> {
     let mut table = Table::new();
     for property in object.properties {
-        let at = property.range.start;
+        let at = property.start();
         let name = property.name.into_string();
         if table.contains_key(&name) {
             return Err((at..at, format!("duplicate key {name:?}")));

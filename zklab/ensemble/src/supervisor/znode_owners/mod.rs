@@ -198,7 +198,7 @@ impl LogFollower {
             let (batch, tail) = read.await.ok()?;
             self.tail = Some((source, tail));
 
-            self.last_zxid = Some(batch.last).filter(|_| !batch.has_gap);
+            self.last_zxid = (!batch.has_gap).then_some(batch.last);
             let is_complete = batch.last == committed;
             self.apply_batch(lab, batch).await;
             if !is_complete && self.last_zxid.is_some() {
