@@ -17,7 +17,7 @@ import zklab.Lab;
 import zklab.ZkLab;
 import zklab.ZkLabSweep;
 
-/** Example of the JUnit 5 extension. `scripts/examples junit` compiles and runs it. */
+/** Example of the JUnit extension. `scripts/examples junit` compiles and runs it. */
 @ZkLab
 class OrdersTest {
     private CuratorFramework client;

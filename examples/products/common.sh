@@ -12,7 +12,7 @@ export JAVA_TOOL_OPTIONS="-Xmx512m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${JA
 download_jars() {
     mvn --batch-mode --quiet --file "$example/pom.xml" -DincludeScope=runtime "$@" \
         -Dmdep.outputFile="$work/classpath" \
-        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:build-classpath
+        org.apache.maven.plugins:maven-dependency-plugin:3.11.0:build-classpath
     CLASSPATH=$work/classes:$example:$example/..:$(<classpath)
     export CLASSPATH
 }

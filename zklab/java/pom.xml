@@ -4,7 +4,7 @@
   <artifactId>zklab-junit</artifactId>
   <version>0.9.0</version>
   <name>zklab for JUnit</name>
-  <description>JUnit 5 extension for a local ZooKeeper ensemble with fault injection</description>
+  <description>JUnit extension for a local ZooKeeper ensemble with fault injection</description>
   <licenses>
     <license>
       <name>Apache-2.0</name>
@@ -13,7 +13,7 @@
   </licenses>
 
   <properties>
-    <maven.compiler.release>11</maven.compiler.release>
+    <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <!-- The directory with zkd and zklab. A jar without them uses the zklab on the PATH. -->
     <zklab.programs>${project.basedir}/../../target/release</zklab.programs>
@@ -23,7 +23,7 @@
     <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
-      <version>5.11.4</version>
+      <version>6.1.3</version>
     </dependency>
   </dependencies>
 
@@ -51,7 +51,7 @@
     <plugins>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
-        <version>3.13.0</version>
+        <version>3.16.0</version>
         <configuration>
           <includes>
             <include>zklab/*.java</include>
@@ -60,7 +60,7 @@
       </plugin>
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
-        <version>3.4.2</version>
+        <version>3.5.1</version>
       </plugin>
     </plugins>
   </build>
@@ -73,7 +73,7 @@
         <plugins>
           <plugin>
             <artifactId>maven-source-plugin</artifactId>
-            <version>3.3.1</version>
+            <version>3.4.0</version>
             <configuration>
               <excludeResources>true</excludeResources>
               <includes>
@@ -90,7 +90,7 @@
           </plugin>
           <plugin>
             <artifactId>maven-javadoc-plugin</artifactId>
-            <version>3.11.2</version>
+            <version>3.12.0</version>
             <configuration>
               <doclint>all,-missing</doclint>
               <sourceFileIncludes>

@@ -24,7 +24,7 @@ import org.junit.jupiter.api.extension.TestTemplateInvocationContextProvider;
 import org.opentest4j.TestAbortedException;
 
 /**
- * The JUnit 5 extension that {@link ZkLabSweep} registers.
+ * The JUnit extension that {@link ZkLabSweep} registers.
  *
  * <p>{@code zklab __sweep} chooses the cases and injects their faults. Its source file,
  * sweep/framework.rs, describes the protocol.

@@ -16,7 +16,7 @@ import org.junit.jupiter.api.extension.ParameterResolutionException;
 import org.junit.jupiter.api.extension.ParameterResolver;
 import org.junit.platform.commons.support.AnnotationSupport;
 
-/** The JUnit 5 extension that {@link ZkLab} registers. */
+/** The JUnit extension that {@link ZkLab} registers. */
 public final class ZkLabExtension
         implements ExecutionCondition, ParameterResolver, AfterTestExecutionCallback, AfterEachCallback {
     private static final Namespace NAMESPACE = Namespace.create(ZkLabExtension.class);
