@@ -5,18 +5,16 @@ import os
 import sys
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import NodeExistsError
-
-T = TypeVar("T")
 
 # Time in seconds after which a program counts as stuck.
 DEADLINE = 5.0
 
 
-def choose(buggy: T, fixed: T) -> T:
+def choose[T](buggy: T, fixed: T) -> T:
     """Returns the implementation that the command line names."""
     if sys.argv[1:] not in (["buggy"], ["fixed"]):
         sys.exit(f"usage: {sys.argv[0]} buggy|fixed")

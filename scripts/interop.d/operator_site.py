@@ -9,13 +9,10 @@ import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from harness import Run
 from servers import Ensemble, Server
 from wire import NODE_EXISTS, Closed, Raw, eventually, four_letter
-
-T = TypeVar("T")
 
 # Time after which servers that report no reason count as not serving.
 SERVING_TIMEOUT_S = 40
@@ -55,7 +52,7 @@ class Site:
         self.servers = self.with_latest_data = servers
         self.ensemble.standalone = len(servers) == 1
 
-    def choose(self, label: str, *options: T) -> T:
+    def choose[T](self, label: str, *options: T) -> T:
         choice = self.random.choice(options)
         self.transcript[-1] += f", {label} {choice}"
         return choice
@@ -153,7 +150,7 @@ class Site:
         command = [server.zkd, *arguments, server.cfg]
         return subprocess.run(command, check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=60)
 
-    def with_client(self, server: Server, action: Callable[[Raw], T]) -> T:
+    def with_client[T](self, server: Server, action: Callable[[Raw], T]) -> T:
         """Repeats an idempotent action until no election interrupts it."""
         deadline = time.monotonic() + SERVING_TIMEOUT_S
         while server.alive() and time.monotonic() < deadline:

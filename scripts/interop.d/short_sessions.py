@@ -11,7 +11,6 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from wire import NO_NODE, NODE_EXISTS, Closed, Raw, eventually
 
@@ -19,7 +18,6 @@ SHORT_MS = 2000
 STALL_MIN_S = 0.2
 EPHEMERAL = 1
 SESSION_EXPIRED = -112
-Result = TypeVar("Result")
 
 
 def longest_stall_s(stop: threading.Event) -> float:
@@ -35,7 +33,7 @@ def longest_stall_s(stop: threading.Event) -> float:
     return longest
 
 
-def until_uninterrupted(what: str, step: Callable[[], Result]) -> Result:
+def until_uninterrupted[Result](what: str, step: Callable[[], Result]) -> Result:
     """Repeats `step` if it loses a connection while the host stalls. Any other failure ends the test."""
     deadline = time.monotonic() + 90
     with ThreadPoolExecutor(1) as pool:

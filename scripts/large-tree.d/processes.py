@@ -23,7 +23,7 @@ maxClientCnxns=0
 4lw.commands.whitelist=*
 """
 # Every server that was created, so that all can be stopped at the end.
-ALL: list["Server"] = []
+ALL: list[Server] = []
 
 
 class Server:

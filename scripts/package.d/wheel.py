@@ -43,11 +43,11 @@ def main() -> None:
         files.update({f"{directory}/{path.name}": path.read_bytes() for path in sorted(paths)})
     files[f"{info}/METADATA"] = text(
         [
-            "Metadata-Version: 2.1",
+            "Metadata-Version: 2.4",
             f"Name: {project['name']}",
             f"Version: {project['version']}",
             f"Summary: {project['description']}",
-            f"License: {project['license']['text']}",
+            f"License-Expression: {project['license']}",
             f"Requires-Python: {project['requires-python']}",
             *(f"Requires-Dist: {one}" for one in project["dependencies"]),
             *(f"Classifier: {one}" for one in project["classifiers"]),

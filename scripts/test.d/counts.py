@@ -4,8 +4,6 @@ A step with several tests prints `Counts` as its last line. For each test that t
 it prints `skipped: TEST needs WHAT`.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -6,8 +6,6 @@
 A directory's name changes with the pinned versions, so checkouts can share the cache.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import os

@@ -7,8 +7,6 @@ Central and PyPI, and Rust tools from conda-forge or crates.io. Exits with 1 if 
 missing.
 """
 
-from __future__ import annotations
-
 import argparse
 import functools
 import os
@@ -78,7 +76,6 @@ PREREQUISITES = {
     ),
     "rustfmt": Prerequisite("rustfmt (rustup component add rustfmt)", succeeds("cargo fmt --version")),
     "clippy": Prerequisite("Clippy (rustup component add clippy)", succeeds("cargo clippy -V")),
-    "python-3.11": Prerequisite("Python 3.11 or later", lambda: sys.version_info >= (3, 11)),
     "git": program("git"),
     "curl": program("curl"),
     "chromium": Prerequisite("Chromium", programs(os.environ.get("CHROMIUM", "chromium")), ("chromium",)),
@@ -106,7 +103,7 @@ PREREQUISITES = {
         for name, version in downloads.ZOOKEEPER_VERSIONS.items()
     },
     **{name: tool(name) for name in downloads.TOOL_VERSIONS},
-    "python-packages": downloaded("python-packages", "the packages from PyPI", "python-3.11", "venv"),
+    "python-packages": downloaded("python-packages", "the packages from PyPI", "venv"),
     "python-kerberos": downloaded(
         "python-kerberos", "kerberos from PyPI", "venv", "compiler", "python-headers", "kerberos"
     ),
@@ -130,7 +127,7 @@ GROUPS = {
     "interop": "python-packages jdk apache apache-admin apache-3.10 clients kerberos kdc python-kerberos strace openssl "
     "zookeeper-scripts logrotate",
     "examples": "python-packages jdk clients",
-    "configs": "python-3.11 jdk apache-admin ip openssl",
+    "configs": "jdk apache-admin ip openssl",
 }
 
 

@@ -3,8 +3,6 @@
 A step offers its failed tests only if all of them use real processes or the real clock.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

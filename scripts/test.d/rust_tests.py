@@ -10,8 +10,6 @@ of .config/nextest.toml. Otherwise the executables run as under `cargo test`, an
 to each executable. Running does not call cargo, which would replace the server under test.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

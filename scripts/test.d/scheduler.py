@@ -1,7 +1,5 @@
 """Runs the steps of scripts/test concurrently, and repeats failed real-time tests once."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

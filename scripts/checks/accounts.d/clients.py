@@ -1,7 +1,5 @@
 """Clients that time their own waits. As a program, it is a lab's application: `clients.py FILE`."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import json

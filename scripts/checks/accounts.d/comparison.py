@@ -1,7 +1,5 @@
 """Compares a lab's account with the commands and the observations of scripts/checks/accounts."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from itertools import product
 from typing import Any

@@ -1,7 +1,5 @@
 """The faults that scripts/checks/accounts injects, each with what must follow from it."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

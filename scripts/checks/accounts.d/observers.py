@@ -1,7 +1,5 @@
 """Clients that observe an ensemble without the lab's help. All times are those of time.monotonic."""
 
-from __future__ import annotations
-
 import contextlib
 import itertools
 import re

@@ -4,8 +4,6 @@
 A defect either changes the server's files before a start, or its messages in a proxy.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import os

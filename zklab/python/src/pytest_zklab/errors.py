@@ -3,8 +3,6 @@
 Types are compared by their qualified names, so that no client library has to be installed.
 """
 
-from __future__ import annotations
-
 import ast
 import linecache
 import traceback

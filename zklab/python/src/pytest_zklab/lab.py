@@ -1,7 +1,5 @@
 """Controls a lab through the zklab program. This module does not depend on pytest."""
 
-from __future__ import annotations
-
 import functools
 import importlib.metadata
 import itertools
@@ -10,7 +8,7 @@ import os
 import subprocess
 import time
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Self
 
 _lab_numbers = itertools.count(1)
 # Tests may change the working directory.
@@ -92,7 +90,7 @@ class Lab:
         #: The connect string for the code under test.
         self.hosts: str = self.run("env")["ZK_HOSTS"]
 
-    def __enter__(self) -> Lab:  # noqa: PYI034 (typing.Self needs Python 3.11)
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_exception: object) -> None:

@@ -1,7 +1,5 @@
 """The fixtures, markers and options."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Generator, Iterator
 

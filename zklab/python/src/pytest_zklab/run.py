@@ -4,8 +4,6 @@
 describes the protocol.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import subprocess

@@ -1,7 +1,5 @@
 """Runs each test once for each case of its sweep."""
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import gc
@@ -82,8 +80,6 @@ class SweepPlugin:
             if not run.has_ended or (is_baseline and not all(report.passed for report in run.reports)):
                 return run.reports
             run.send_result()
-        # Python 3.11 fails to parse a source file if a finalizer logs a traceback meanwhile.
-        gc.collect()
         findings = []
         while message[0] == "finding":
             _, number, text, *injections = message

@@ -1,7 +1,5 @@
 """Interrupts a test where it hangs."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal
