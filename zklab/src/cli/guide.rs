@@ -28,7 +28,7 @@ pub(super) const EXAMPLES: &[(&str, &[&str])] = &[
     ("stop terminate", &["stop n2", "down"]),
     ("start revive", &["start n2", "up --nodes 3"]),
     ("restart reboot bounce rolling-restart", &["restart n2", "restart all --rolling"]),
-    ("upgrade migrate", &["run upgrade --from zoo.cfg", "restart all --rolling --server apache"]),
+    ("upgrade migrate", &["run upgrade --from zoo.cfg", "restart all --rolling --server upgrade"]),
     ("config settings", &["cli config", "restart all --rolling --set snapCount=1000"]),
     ("mntr 4lw metrics", &["status --wide", "env --json"]),
     ("open", &["report runs/last --html"]),
