@@ -18,7 +18,7 @@ final class Errors {
                     CLIENT_ERROR + "$SessionMovedException",
                     "org.I0Itec.zkclient.exception.ZkTimeoutException");
     private static final String WRAPPING_ASSERTIONS =
-            "org\\.junit\\.jupiter\\.api\\.Assert(Throws|ThrowsExactly|DoesNotThrow)";
+            "org\\.junit\\.jupiter\\.api\\.Assertions\\.assert(Throws|ThrowsExactly|DoesNotThrow)";
 
     private Errors() {}
 
@@ -53,7 +53,7 @@ final class Errors {
     private static boolean isWrapper(Throwable error) {
         return error.getCause() != null
                 && Arrays.stream(error.getStackTrace())
-                        .map(StackTraceElement::getClassName)
+                        .map(frame -> frame.getClassName() + "." + frame.getMethodName())
                         .takeWhile(name -> name.startsWith("org.junit."))
                         .anyMatch(name -> name.matches(WRAPPING_ASSERTIONS));
     }
