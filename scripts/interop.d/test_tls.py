@@ -36,7 +36,7 @@ class Authority:
         self.dir = directory
         os.makedirs(directory)
         run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", self.at("ca.key"), "-out", self.at("ca.pem"),
-            "-subj", "/CN=Test authority", "-days", "30")
+            "-subj", "/CN=Test authority", "-days", "30", "-addext", "keyUsage=critical,keyCertSign,cRLSign")
         run(*KEYTOOL, "-importcert", "-alias", "ca", "-file", self.at("ca.pem"), "-keystore", self.at("trust.jks"),
             "-storetype", "JKS", "-storepass", PASSWORD)
 
