@@ -10,7 +10,6 @@ import org.junit.jupiter.api.extension.ConditionEvaluationResult;
 import org.junit.jupiter.api.extension.ExecutionCondition;
 import org.junit.jupiter.api.extension.ExtensionContext;
 import org.junit.jupiter.api.extension.ExtensionContext.Namespace;
-import org.junit.jupiter.api.extension.ExtensionContext.Store.CloseableResource;
 import org.junit.jupiter.api.extension.ParameterContext;
 import org.junit.jupiter.api.extension.ParameterResolutionException;
 import org.junit.jupiter.api.extension.ParameterResolver;
@@ -48,7 +47,7 @@ public final class ZkLabExtension
                             + " for a new lab each time, or also in @BeforeAll to share it");
         }
         return context.getStore(NAMESPACE)
-                .getOrComputeIfAbsent(
+                .computeIfAbsent(
                         key(context), key -> new StoredLab(new Lab(options(context)), isShared), StoredLab.class)
                 .lab;
     }
@@ -104,7 +103,7 @@ public final class ZkLabExtension
     }
 
     /** A lab that JUnit closes after the {@code @AfterEach} or {@code @AfterAll} methods. */
-    private static final class StoredLab implements CloseableResource, AutoCloseable {
+    private static final class StoredLab implements AutoCloseable {
         final Lab lab;
         final boolean isShared;
 
