@@ -10,8 +10,8 @@ permissions:
 env:
   # Customize: the release of zkd and zklab, and the URL of the directory with the files that
   # scripts/package made for it.
-  ZKD_VERSION: 0.9.0
-  ZKD_DOWNLOADS: https://github.com/OWNER/REPOSITORY/releases/download/v0.9.0
+  ZKD_VERSION: 0.10.0
+  ZKD_DOWNLOADS: https://github.com/OWNER/REPOSITORY/releases/download/v0.10.0
 
 jobs:
   test:

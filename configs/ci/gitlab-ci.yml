@@ -6,7 +6,7 @@ zookeeper-faults:
     # A job that reaches its own timeout uploads no artifacts, so the script must end first.
     RUNNER_SCRIPT_TIMEOUT: 25m
     # Customize: the URL of the archive that scripts/package made.
-    ZKD_ARCHIVE: https://github.com/OWNER/REPOSITORY/releases/download/v0.9.0/zkd-0.9.0-x86_64-linux.tar.gz
+    ZKD_ARCHIVE: https://github.com/OWNER/REPOSITORY/releases/download/v0.10.0/zkd-0.10.0-x86_64-linux.tar.gz
   script:
     - mkdir /tmp/zkd && curl -fsSL "$ZKD_ARCHIVE" | tar -xz -C /tmp/zkd --strip-components=1
     # Customize: `scenarios` is the directory with your scenarios. A case that is skipped, or still inconclusive after the

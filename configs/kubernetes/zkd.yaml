@@ -193,7 +193,7 @@ spec:
                   matchLabels: {app: "zkd"}
       containers:
         - name: zkd
-          image: "zkd:0.9.0"
+          image: "zkd:0.10.0"
           imagePullPolicy: IfNotPresent
           command: [zkd, serve, --kubernetes, "zkd"]
           ports:
@@ -247,4 +247,4 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 10Gi}
-# Checksum of the chart and of this file: c981ef0fbd960e4c
+# Checksum of the chart and of this file: 16a23a652812b02a
