@@ -175,7 +175,7 @@ pub(crate) fn print_verdict(
             broken => paint.red(&format!("FAIL: {} violated", format_count(broken))),
         };
         out.line(&format!(
-            "  {:<13} {state} ({} cases)",
+            "  {:<13} {state} ({} checked)",
             result.rule,
             format_count(result.cases)
         ));

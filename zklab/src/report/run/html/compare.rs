@@ -181,7 +181,7 @@ fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
         row(check_row_key(rule), title, &|data| {
             let check = data.run.checks.iter().find(|check| check.rule == rule)?;
             Some(format!(
-                "{} ({} cases)",
+                "{} ({} checked)",
                 check.verdict,
                 format_count(check.count)
             ))
