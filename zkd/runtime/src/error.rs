@@ -48,7 +48,8 @@ impl From<StorageError> for ServeError {
             StorageError::Io { source, .. }
                 if source.kind() == std::io::ErrorKind::PermissionDenied =>
             {
-                "; give dataDir and dataLogDir to the server's user with `chown -R`"
+                "; run zkd as the server's user, and give dataDir and dataLogDir to that user \
+                 with `chown -R`"
             }
             _ => "",
         };
