@@ -1,7 +1,7 @@
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
 import java.net.InetSocketAddress;
-import java.net.URL;
+import java.net.URI;
 import java.util.*;
 import java.util.concurrent.*;
 import java.util.concurrent.atomic.*;
@@ -202,7 +202,7 @@ public abstract class ProductClient {
 
     /** Sends a GET request, or a POST request if `json` is not null. Throws on an error status. */
     static String http(String url, String json) throws IOException {
-        var connection = new URL(url).openConnection();
+        var connection = URI.create(url).toURL().openConnection();
         connection.setReadTimeout(60_000);
         if (json != null) {
             connection.setDoOutput(true);

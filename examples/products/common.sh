@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The functions of each product's `run` script, which needs zkd, zklab, a JDK (17), Maven and curl.
+# The functions of each product's `run` script, which needs zkd, zklab, JDK 25, Maven and curl.
 
 example=$(cd "$(dirname "$0")" && pwd)
 work=${RUNS:-$PWD/runs}/$(basename "$example")-$(date +%FT%H-%M-%S)

@@ -8,7 +8,7 @@
       <dependency>
         <groupId>org.apache.pulsar</groupId>
         <artifactId>pulsar</artifactId>
-        <version>4.0.7</version>
+        <version>4.2.4</version>
         <type>pom</type>
         <scope>import</scope>
       </dependency>
@@ -18,7 +18,7 @@
     <dependency>
       <groupId>org.apache.pulsar</groupId>
       <artifactId>pulsar-broker</artifactId>
-      <version>4.0.7</version>
+      <version>4.2.4</version>
     </dependency>
   </dependencies>
 </project>
