@@ -12,7 +12,7 @@ use crate::tls::store_config;
 const SASL: &str = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n\
                     java.security.auth.login.config=jaas.conf\n";
 const JAAS: &str = "Server { org.apache.zookeeper.server.auth.DigestLoginModule required \
-                    user_bob=\"hunter2\" user_ann=\"${user.name}\"; };\n";
+                    user_bob=\"hunter2\" user_ann=\"${user.dir}\"; };\n";
 const JAVA_ENV: &str = "AUTH=\"-Dzookeeper.audit.enable=true\"\nexport JVMFLAGS=\"$AUTH -Xmx1g\"\n";
 
 /// Groups of lines, valid and invalid, from which configurations are assembled.
