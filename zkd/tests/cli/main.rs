@@ -196,10 +196,13 @@ fn a_file_in_latin_1_is_read() {
 #[test]
 fn default_build_contains_no_planted_bugs() {
     let program = fs::read(env!("CARGO_BIN_EXE_zkd")).unwrap();
-    let has = |text: &str| program.windows(text.len()).any(|w| w == text.as_bytes());
-    assert!(has("dataDir"), "the search must find a known string");
+    let program = String::from_utf8_lossy(&program);
+    assert!(
+        program.contains("dataDir"),
+        "the search must find a known string"
+    );
     for text in ["ZKD_PLANTED", "ack-before-sync", "trunc-off-by-one"] {
-        assert!(!has(text), "{text}");
+        assert!(!program.contains(text), "{text}");
     }
 }
 
