@@ -7,11 +7,13 @@ mod chaos;
 mod ci_jobs;
 mod exit_codes;
 mod finds;
+mod first_write;
 #[path = "../fixture/mod.rs"]
 mod fixture;
 mod lab_options;
 mod late_status;
 mod recovery_steps;
+mod relayed_server;
 mod reports;
 #[path = "../verdict/mod.rs"]
 mod verdict;

@@ -11,7 +11,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use zkd_proto::ids::Zxid;
 use zklab_base::clock::{ms, now_us};
@@ -205,30 +204,11 @@ async fn start_servers(
         }
     }
 
-    progress.send(ProgressMessage::Doing("electing a leader".to_owned()));
-    wait_unless_server_exits(ensemble, limit, "no server was seen to lead", |lab| {
-        lab.serving_leader().is_some()
-    })
-    .await?;
-
-    progress.send(ProgressMessage::Doing("first write".to_owned()));
-    let first_write: JoinHandle<Result<_, SessionError>> =
-        tokio::spawn(first_write(Arc::clone(ensemble)));
-    wait_unless_server_exits(ensemble, limit, "not every node is serving", |lab| {
-        lab.reported_states().iter().all(|(_, view)| view.serving)
-    })
-    .await?;
     let FirstWrite {
         zxid,
         acked_us,
         lockout,
-    } = first_write
-        .await
-        .doing(|| "the first write was not attempted".to_owned())?
-        .map_err(|error| {
-            LabError::new(Exit::Missed, format!("the first write failed: {error}"))
-                .hint("check the server logs; run again with --data disk to keep them on disk")
-        })?;
+    } = await_ready(ensemble, limit, &progress).await?;
 
     let server = server_name(ensemble).await;
     let mut report = report(lab, request, server, steps, zxid, acked_us)?;
@@ -245,6 +225,43 @@ async fn start_servers(
     (report.doubts).extend(lockout.as_ref().map(|error| error.cause.clone()));
     report.lockout = lockout;
     Ok(report)
+}
+
+/// Waits until every server serves and the first write is acknowledged. A write that fails because
+/// its leader was replaced is sent to the next leader.
+async fn await_ready(
+    ensemble: &Arc<Ensemble>,
+    limit: StartLimit,
+    progress: &ProgressSink,
+) -> Result<FirstWrite, LabError> {
+    let term = || (ensemble.serving_leader()).map(|(leader, view)| (leader, view.epoch));
+    let mut deadline = limit.deadline;
+    loop {
+        progress.send(ProgressMessage::Doing("electing a leader".to_owned()));
+        wait_unless_server_exits(ensemble, limit, "no server was seen to lead", |lab| {
+            lab.serving_leader().is_some()
+        })
+        .await?;
+
+        progress.send(ProgressMessage::Doing("first write".to_owned()));
+        let term_of_write = term();
+        let write = tokio::spawn(first_write(Arc::clone(ensemble)));
+        wait_unless_server_exits(ensemble, limit, "not every node is serving", |lab| {
+            lab.reported_states().iter().all(|(_, view)| view.serving)
+        })
+        .await?;
+        let error = match (write.await).doing(|| "the first write was not attempted".to_owned())? {
+            Ok(write) => return Ok(write),
+            Err(error) => error,
+        };
+
+        let now = Instant::now();
+        if term() == term_of_write || now >= *deadline.get_or_insert(now + limit.idle) {
+            let cause = format!("the first write failed: {error}");
+            return Err(LabError::new(Exit::Missed, cause)
+                .hint("check the server logs; run again with --data disk to keep them on disk"));
+        }
+    }
 }
 
 /// Starts the applications, and waits briefly to detect one that exits at once.
