@@ -2,10 +2,10 @@
 
 use super::{LabFixture, relayed_server};
 
-/// Pauses the server that gets the lab's first write, until the lab has given up that write.
+/// Pauses the first server that gets a request with the bytes `REQUEST`, until the lab has given it up.
 const PAUSE_FIRST_LEADER: &str = r#"
 async def before_request(data, client):
-    if b"/zklab-ready" in data and not os.path.exists(DIR + "/paused"):
+    if REQUEST in data and not os.path.exists(DIR + "/paused"):
         open(DIR + "/paused", "x")
         os.kill(os.getppid(), signal.SIGSTOP)
         await client.read()
@@ -23,16 +23,30 @@ async def before_request(data, client):
 fn up(lab: &LabFixture, hook: &str) -> (i32, String) {
     let server = relayed_server::write(lab, hook);
     // With this tick, the followers give up a paused leader before the lab gives up its write.
-    let options = ["--nodes=3", "--net=loopback", "--tick=300ms"];
-    lab.run(&[&["up", "--server", &server][..], &options].concat())
+    // The long sessions keep an abandoned one from expiring during the test.
+    let options = "--nodes=3 --net=loopback --tick=300ms --set=minSessionTimeout=60000 --set=maxSessionTimeout=60000";
+    let mut args = vec!["up", "--server", &server];
+    args.extend(options.split(' '));
+    lab.run(&args)
+}
+
+fn assert_starts_without_first_leader(request: &str) {
+    let lab = LabFixture::new();
+    let (code, text) = up(&lab, &format!("\nREQUEST = {request}{PAUSE_FIRST_LEADER}"));
+    assert!(lab.dir().join("paused").exists(), "{text}");
+    assert!(code == 0 && !text.contains("epoch 1)"), "{code}: {text}");
+    lab.await_equal_digests(3);
+    assert_eq!(lab.expect(0, "cli ls /").trim(), "zookeeper");
 }
 
 #[test]
 fn write_is_repeated_if_its_leader_is_replaced() {
-    let lab = LabFixture::new();
-    let (code, text) = up(&lab, PAUSE_FIRST_LEADER);
-    assert!(lab.dir().join("paused").exists(), "{text}");
-    assert!(code == 0 && !text.contains("epoch 1)"), "{code}: {text}");
+    assert_starts_without_first_leader("b'/zklab-ready'");
+}
+
+#[test]
+fn no_znode_remains_if_the_leader_is_replaced_before_the_session_closes() {
+    assert_starts_without_first_leader("(-11).to_bytes(4, signed=True)");
 }
 
 #[test]

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use zkd_proto::client::SessionState;
 use zkd_proto::ids::Zxid;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
@@ -230,12 +231,13 @@ async fn start_servers(
 /// Waits until every server serves and the first write is acknowledged. A write that fails because
 /// its leader was replaced is sent to the next leader.
 async fn await_ready(
-    ensemble: &Arc<Ensemble>,
+    ensemble: &Ensemble,
     limit: StartLimit,
     progress: &ProgressSink,
 ) -> Result<FirstWrite, LabError> {
     let term = || (ensemble.serving_leader()).map(|(leader, view)| (leader, view.epoch));
     let mut deadline = limit.deadline;
+    let mut session = None;
     loop {
         progress.send(ProgressMessage::Doing("electing a leader".to_owned()));
         wait_unless_server_exits(ensemble, limit, "no server was seen to lead", |lab| {
@@ -245,22 +247,26 @@ async fn await_ready(
 
         progress.send(ProgressMessage::Doing("first write".to_owned()));
         let term_of_write = term();
-        let write = tokio::spawn(first_write(Arc::clone(ensemble)));
-        wait_unless_server_exits(ensemble, limit, "not every node is serving", |lab| {
-            lab.reported_states().iter().all(|(_, view)| view.serving)
-        })
-        .await?;
-        let error = match (write.await).doing(|| "the first write was not attempted".to_owned())? {
-            Ok(write) => return Ok(write),
-            Err(error) => error,
+        let all_serve =
+            wait_unless_server_exits(ensemble, limit, "not every node is serving", |lab| {
+                lab.reported_states().iter().all(|(_, view)| view.serving)
+            });
+        let write = async { Ok(first_write(ensemble, &mut session).await) };
+        let error = match tokio::try_join!(all_serve, write)? {
+            ((), Ok(write)) => return Ok(write),
+            ((), Err(error)) => error,
         };
 
         let now = Instant::now();
-        if term() == term_of_write || now >= *deadline.get_or_insert(now + limit.idle) {
-            let cause = format!("the first write failed: {error}");
-            return Err(LabError::new(Exit::Missed, cause)
-                .hint("check the server logs; run again with --data disk to keep them on disk"));
-        }
+        let cause = if term() == term_of_write {
+            format!("the first write failed: {error}")
+        } else if now >= *deadline.get_or_insert(now + limit.idle) {
+            format!("timed out, and the leader was replaced during each write: {error}")
+        } else {
+            continue;
+        };
+        return Err(LabError::new(Exit::Missed, cause)
+            .hint("check the server logs; run again with --data disk to keep them on disk"));
     }
 }
 
@@ -395,13 +401,25 @@ async fn wait_unless_server_exits(
 }
 
 /// Opens a session on the leader or, if the leader accepts no clients (`leaderServes=no`), on
-/// another node once that serves.
-async fn first_session(ensemble: &Ensemble) -> Result<(NodeId, Session), SessionError> {
+/// another node once that serves. Resumes the `earlier` session if that is still open.
+async fn first_session(
+    ensemble: &Ensemble,
+    earlier: Option<&SessionState>,
+) -> Result<(NodeId, Session), SessionError> {
     let leader = ensemble
         .serving_leader()
         .map_or(NodeId(1), |(leader, _)| leader);
     let timeout = ensemble.response_timeout();
-    let open = |node| open_probe_session(ensemble.net.client(node), timeout, timeout);
+    let open = async |node| {
+        let address = ensemble.net.client(node);
+        if earlier.is_some() {
+            match Session::open(address, timeout, earlier, timeout).await {
+                Err(SessionError::Expired) => {}
+                resumed => return resumed,
+            }
+        }
+        open_probe_session(address, timeout, timeout).await
+    };
 
     let error = match open(leader).await {
         Ok(session) => return Ok((leader, session)),
@@ -431,10 +449,15 @@ struct FirstWrite {
     lockout: Option<LabError>,
 }
 
-/// Writes once from a new session.
-async fn first_write(ensemble: Arc<Ensemble>) -> Result<FirstWrite, SessionError> {
+/// Writes once, and closes the session. `state` carries the session from a failed attempt to the next,
+/// because it may own the znode.
+async fn first_write(
+    ensemble: &Ensemble,
+    state: &mut Option<SessionState>,
+) -> Result<FirstWrite, SessionError> {
     // The creation of the session is a write too, so a rejected login leaves the lab ready.
-    let (node, mut session) = first_session(&ensemble).await?;
+    let (node, mut session) = first_session(ensemble, state.as_ref()).await?;
+    *state = Some(session.session_state());
     let created = async {
         ensemble.spec.login.authenticate(&mut session).await?;
         session.create_ephemeral(FIRST_WRITE_ZNODE, b"").await
@@ -447,7 +470,8 @@ async fn first_write(ensemble: Arc<Ensemble>) -> Result<FirstWrite, SessionError
     let zxid = if is_rejected {
         // The root's ACL may deny the create, and a local session cannot own ephemerals. A
         // `setData` of the missing znode fails too, but a quorum commits that failure. A server
-        // that requires authentication closes the connection instead.
+        // that requires authentication closes the connection instead. If an earlier attempt has
+        // created the znode, the `setData` succeeds.
         let _ = session.set(FIRST_WRITE_ZNODE, b"").await;
         session.session_state().last_zxid
     } else {
