@@ -261,7 +261,7 @@ async fn await_ready(
         let cause = if term() == term_of_write {
             format!("the first write failed: {error}")
         } else if now >= *deadline.get_or_insert(now + limit.idle) {
-            format!("timed out, and the leader was replaced during each write: {error}")
+            format!("timed out, and the leader was lost during each write: {error}")
         } else {
             continue;
         };
