@@ -48,8 +48,8 @@ impl From<StorageError> for ServeError {
             StorageError::Io { source, .. }
                 if source.kind() == std::io::ErrorKind::PermissionDenied =>
             {
-                "; run zkd as the server's user, and give dataDir and dataLogDir to that user \
-                 with `chown -R`"
+                "; run zkd as the server's user; if this is that user, give it dataDir and \
+                 dataLogDir with `chown -R`"
             }
             _ => "",
         };
