@@ -13,6 +13,16 @@ async def before_request(data, client):
         raise EOFError
 "#;
 
+/// Pauses each server that gets the lab's first write, in the same way.
+const PAUSE_EVERY_LEADER: &str = r#"
+async def before_request(data, client):
+    if b"/zklab-ready" in data:
+        os.kill(os.getppid(), signal.SIGSTOP)
+        await client.read()
+        os.kill(os.getppid(), signal.SIGCONT)
+        raise EOFError
+"#;
+
 /// Closes each connection that carries the lab's first write.
 const DROP_WRITE: &str = r#"
 async def before_request(data, client):
@@ -54,6 +64,15 @@ fn write_that_fails_under_one_leader_fails_the_start() {
     let (code, text) = up(&LabFixture::new(), DROP_WRITE);
     assert!(
         code == 3 && text.contains("the first write failed"),
+        "{code}: {text}"
+    );
+}
+
+#[test]
+fn repetitions_end_if_every_leader_is_lost() {
+    let (code, text) = up(&LabFixture::new(), PAUSE_EVERY_LEADER);
+    assert!(
+        code == 3 && text.contains("the leader was lost during each write"),
         "{code}: {text}"
     );
 }
