@@ -105,8 +105,8 @@ impl fmt::Display for DataReport {
         let advice = match self.reason {
             DataReason::Intact => return f.write_str(&self.finding()),
             _ if self.is_access_denied => {
-                "This user may not read all of the files. Stop the server, and give dataDir and \
-                 dataLogDir to its user with `chown -R`"
+                "This user may not read all of the files. Run zkd as the server's user; if this is \
+                 that user, stop the server, and give the user dataDir and dataLogDir with `chown -R`"
             }
             _ if self.is_restore_mismatch => RESTORE_MISMATCH_ADVICE,
             DataReason::MixedIds => {
