@@ -141,6 +141,9 @@ impl World {
             Event::TxnsRead(id, incarnation, link, txns) => {
                 self.finish_slow_read(id, incarnation, link, txns);
             }
+            Event::CommitLookedUp(id, incarnation, link, is_missing) => {
+                self.finish_commit_lookup(id, incarnation, link, is_missing);
+            }
             Event::CheckFiles(id, incarnation) => self.check_files(id, incarnation),
             Event::RecordIdentity(id, incarnation) => self.record_identity(id, incarnation),
             Event::Stop(id, incarnation) => self.finish_stop(id, incarnation),
@@ -423,6 +426,7 @@ impl World {
                 self.close_link(LinkEnd { server: id, link });
             }
             DriverCommand::CloseLearner(link) => self.close_link(LinkEnd { server: id, link }),
+            DriverCommand::LookUpCommit(lookup) => self.look_up_commit(id, lookup),
             DriverCommand::Reload(batch_id) => self.queue_job(id, Job::Reload(batch_id)),
             DriverCommand::ReadTxns {
                 link,

@@ -8,8 +8,10 @@ use bytes::Bytes;
 use zkd_proto::ids::{LinkId, ServerId, Zxid};
 use zkd_replication::peer::Input;
 use zkd_replication::storage::catch_up::CatchUpReader;
+use zkd_replication::storage::commit_search::CommitSearch;
 use zkd_replication::storage::faulty_disk::FaultyDisk;
 use zkd_replication::storage::{LogReader, Storage, StorageError};
+use zkd_replication::zab::CommitLookup;
 
 use crate::driver_bugs::Mutation;
 use crate::profile::RunProfile;
@@ -156,6 +158,50 @@ impl Process {
 }
 
 impl World {
+    /// Looks a learner's commit up in the leader's logs. An error does not stop the server.
+    pub(crate) fn look_up_commit(&mut self, id: ServerId, lookup: CommitLookup) {
+        let now_us = self.now_us;
+        let server = self.server(id);
+        let incarnation = server.incarnation;
+        let Some(process) = &mut server.process else {
+            return;
+        };
+
+        let before = server.disk.bytes_read();
+        let search = CommitSearch::for_storage(process.worker.storage());
+        let result = search.is_missing(&server.disk, (lookup.zxid, lookup.until), || true);
+        let bytes = server.disk.bytes_read() - before;
+        process.reads.pending_bytes += bytes;
+        process.reads.needed_bytes += bytes;
+        let read_us = process.reads.take_duration_us(now_us);
+
+        let is_missing = result.unwrap_or(false);
+        if is_missing {
+            self.check_commit_is_lost(id, lookup.zxid);
+        }
+        let event = Event::CommitLookedUp(id, incarnation, lookup.link, is_missing);
+        self.schedule(read_us, event);
+    }
+
+    /// Passes the result of a lookup to the peer.
+    pub(crate) fn finish_commit_lookup(
+        &mut self,
+        id: ServerId,
+        incarnation: u64,
+        link: LinkId,
+        is_missing: bool,
+    ) {
+        if !self.is_current_incarnation(id, incarnation) {
+            return;
+        }
+        if self.is_paused(id) {
+            let event = Event::CommitLookedUp(id, incarnation, link, is_missing);
+            self.schedule(PAUSED_POLL_US, event);
+        } else {
+            self.step(id, Input::CommitLookedUp(link, is_missing));
+        }
+    }
+
     /// Passes the result of a read that has taken time to the peer.
     pub(crate) fn finish_slow_read(
         &mut self,

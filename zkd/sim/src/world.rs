@@ -92,6 +92,8 @@ pub(crate) enum Event {
     ReadTxns(ServerId, u64, LinkId, (Zxid, Zxid), u64),
     /// A slow disk has finished such a read.
     TxnsRead(ServerId, u64, LinkId, Option<Vec<(Zxid, bytes::Bytes)>>),
+    /// A thread has looked a learner's commit up, and found it missing or not.
+    CommitLookedUp(ServerId, u64, LinkId, bool),
     /// The periodic check of the snapshots, logs and `identity` files is due.
     CheckFiles(ServerId, u64),
     /// The `identity` files are updated ahead of that check.

@@ -58,6 +58,27 @@ fn keep_ends_the_wait_and_the_intact_server_keeps_its_writes() {
 }
 
 #[test]
+fn a_server_keeps_its_writes_after_the_others_have_elected_twice() {
+    let mut nodes = lagging_empty_and_intact();
+    zkd(&nodes[0], "data keep", 0);
+    // The new history must not reuse the lost zxids.
+    fs::write(nodes[0].version_dir().join("acceptedEpoch"), "9").unwrap();
+    start(&mut nodes[..2]);
+    nodes[0].await_log("Snapshot taken");
+    create(&nodes[0], "/other");
+    stop(&mut nodes[..2]);
+
+    // The second server began with a SNAP, so only the first has logs from before the loss.
+    fs::remove_dir_all(nodes[1].version_dir()).unwrap();
+    zkd(&nodes[0], "data keep", 0);
+    start(&mut nodes[..2]);
+
+    nodes[2].spawn();
+    nodes[2].await_log("staying out of the ensemble");
+    assert_eq!(status(&nodes[2])["data_state"], "conflict");
+}
+
+#[test]
 fn a_former_member_runs_standalone_only_after_keep() {
     let mut node = lagging_empty_and_intact().remove(0);
     let host = &node.address.host;

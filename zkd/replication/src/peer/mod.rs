@@ -74,7 +74,7 @@ use self::startup_load::StartupLoad;
 use crate::election::{self, Election, ElectionConfig, Notification};
 use crate::storage::RecoveredData;
 use crate::zab::learner::LearnerKind;
-use crate::zab::{BatchId, FlowLimits, Outgoing, UnappliedTail, Write, ZabPhase};
+use crate::zab::{BatchId, CommitLookup, FlowLimits, Outgoing, UnappliedTail, Write, ZabPhase};
 
 /// Configuration of a [`QuorumPeer`].
 #[derive(Clone, Debug)]
@@ -151,6 +151,8 @@ pub enum Input {
     /// The result of [`DriverCommand::ReadTxns`]; `None` if the transactions are unavailable or too
     /// large.
     TxnsRead(LinkId, Option<Vec<(Zxid, bytes::Bytes)>>),
+    /// The result of [`DriverCommand::LookUpCommit`]: true if the transaction is provably missing.
+    CommitLookedUp(LinkId, bool),
     /// The snapshot for a learner's SNAP synchronization has been written to its socket.
     SnapshotSent(LinkId),
     /// A learner's socket has taken everything before the oldest [`Outgoing::Flush`].
@@ -251,6 +253,9 @@ pub enum DriverCommand {
         /// synchronization has begun.
         bytes_max: u64,
     },
+    /// Search the transaction log for a learner's last commit in the background. The result arrives
+    /// as [`Input::CommitLookedUp`].
+    LookUpCommit(CommitLookup),
 }
 
 /// Writes that share one fsync, and the packets that must wait for it.

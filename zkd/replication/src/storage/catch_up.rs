@@ -20,8 +20,8 @@ const CANCEL_CHECK_INTERVAL_BYTES: u64 = 64 << 10;
 /// Reader of consecutive chunks of the transaction log.
 #[derive(Clone, Debug)]
 pub struct CatchUpReader {
-    chunk_bytes: u64,
-    index: LogIndex,
+    pub(super) chunk_bytes: u64,
+    pub(super) index: LogIndex,
 }
 
 impl CatchUpReader {

@@ -28,12 +28,13 @@ pub(super) struct Assessment {
     /// The floor, unless it is missing or void.
     pub floor: Option<Floor>,
     /// True if the floor applies and is not a copy. Only then did this server write the files last,
-    /// so that its roster and its last known commit still hold.
+    /// so that its roster still holds.
     pub has_own_floor: bool,
     /// True if the history comes from a backup, and so may lack writes that this server has
     /// acknowledged. A complete copy of a server's files does not count.
     pub is_restored: bool,
-    /// The newest transaction of the history that this server knew to be committed.
+    /// The newest transaction of the history that this server knew to be committed. It also holds
+    /// in a complete copy of a stopped server, but not in a backup of a running one.
     pub committed: Option<Zxid>,
 }
 
@@ -77,7 +78,7 @@ pub(super) fn assess(
         floor,
         has_own_floor,
         is_restored: floor.is_none() && is_from_backup(history, evidence),
-        committed: last_known_commit(history).filter(|_| has_own_floor),
+        committed: last_known_commit(history).filter(|_| floor.is_some()),
     }
 }
 

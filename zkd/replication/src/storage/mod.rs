@@ -17,6 +17,7 @@ use zkd_state::tree::DataTree;
 
 pub mod backup;
 pub mod catch_up;
+pub mod commit_search;
 mod completeness;
 mod corruption;
 pub mod disk;

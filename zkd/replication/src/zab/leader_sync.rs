@@ -83,7 +83,7 @@ impl Leader {
 
     /// Returns how long a learner may wait for the first read of the transaction log, in ms. The
     /// learner waits for at most `initLimit`, and the DIFF would read the same range again.
-    fn first_read_limit_ms(&self) -> u64 {
+    pub(super) fn first_read_limit_ms(&self) -> u64 {
         self.init_limit_ms() / 4
     }
 
@@ -98,12 +98,13 @@ impl Leader {
         self.sync_without_log(id);
     }
 
-    /// Synchronizes a learner from memory, and ignores the result of its pending read.
+    /// Synchronizes a learner from memory, and ignores the result of its pending read or lookup.
     fn sync_without_log(&mut self, id: LinkId) {
-        self.sync_or_throttle_learner(id, None);
         if let Some(link) = self.links.get_mut(&id) {
-            link.has_obsolete_read = true;
+            link.committed_zxid = None;
+            link.has_obsolete_read = link.commit_in_lookup.take().is_none();
         }
+        self.sync_or_throttle_learner(id, None);
     }
 
     /// Restarts `initLimit` if the epoch waits for the learner `id`, which has just received more
@@ -251,7 +252,7 @@ impl Leader {
     /// Synchronizes a learner, or disconnects an observer if too many synchronizations of the same
     /// kind are running; the observer retries. Voters are never throttled, because the quorum may
     /// depend on them.
-    fn sync_or_throttle_learner(&mut self, id: LinkId, from_log: Option<Feed>) {
+    pub(super) fn sync_or_throttle_learner(&mut self, id: LinkId, from_log: Option<Feed>) {
         let Some(link) = self.links.get(&id) else {
             return;
         };
@@ -268,6 +269,9 @@ impl Leader {
             let reason =
                 format!("too many concurrent syncs: leader.maxConcurrent{key}Syncs allows {max}");
             self.close(id, &reason);
+            return;
+        }
+        if uses_snap && self.start_commit_lookup(id) {
             return;
         }
         if let Some(link) = self.links.get_mut(&id) {

@@ -59,8 +59,11 @@ pub(super) struct LearnerLink {
     pub(super) last_zxid: Zxid,
     /// Where the learner's tree ended at ACKEPOCH, if its log went further. Only zkd reports this.
     pub(super) applied_zxid: Option<Zxid>,
-    /// The newest transaction that the learner knew to be committed at ACKEPOCH.
+    /// The newest transaction that the learner knew to be committed at ACKEPOCH, until it is
+    /// looked up.
     pub(super) committed_zxid: Option<Zxid>,
+    /// That transaction, while the leader looks it up in its transaction log.
+    pub(super) commit_in_lookup: Option<Zxid>,
     /// What the learner has shown about its past.
     pub(super) flags: VoterFlags,
     /// True while a blank voter's LEADERINFO waits for a quorum check.
@@ -209,6 +212,7 @@ impl Leader {
             last_zxid: Zxid::NONE,
             applied_zxid: None,
             committed_zxid: None,
+            commit_in_lookup: None,
             flags: VoterFlags::default(),
             is_held: false,
             holds_clients: false,

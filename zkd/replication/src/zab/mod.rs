@@ -35,6 +35,7 @@ pub mod learner;
 mod learner_broadcast;
 mod learner_handler;
 mod learner_sync;
+mod missing_commit;
 pub mod observer_master;
 pub mod packet_run;
 mod pending_writes;
@@ -139,6 +140,17 @@ pub struct ReadTxns {
     pub until: Zxid,
 }
 
+/// Request to find out whether the transaction log provably lacks a learner's committed transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommitLookup {
+    /// The learner's connection.
+    pub link: LinkId,
+    /// The transaction to look for.
+    pub zxid: Zxid,
+    /// A zxid of a later epoch that is durable, and belongs to the leader's current history.
+    pub until: Zxid,
+}
+
 /// A client's request that a learner forwarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LearnerRequest {
@@ -235,6 +247,9 @@ pub struct LeaderReady {
     /// Ranges of the transaction log to read in the background. Report each result as
     /// [`leader::LeaderInput::TxnsRead`].
     pub read: Vec<ReadTxns>,
+    /// Commits to look up in the background. Report each result as
+    /// [`leader::LeaderInput::CommitLookedUp`].
+    pub lookups: Vec<CommitLookup>,
     /// Connections to close.
     pub close: Vec<LinkId>,
     /// Informational messages for the server log, such as why a connection was closed.

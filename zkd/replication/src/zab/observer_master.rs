@@ -21,8 +21,8 @@ use zkd_state::quorum::View;
 use super::committed_log::CommittedLog;
 use super::feed::{Feed, FeedSource, FeedStage, FlowLimits};
 use super::learner::{Learner, LearnerKind};
+use super::missing_commit::{is_missing_from_earlier_epochs, missing_commit_warning};
 use super::sync_plan::SyncPlan;
-use super::witnesses::{is_missing_from_earlier_epochs, missing_commit_warning};
 use super::{LearnerMessage, Outgoing, Proposal, ReadTxns, wire};
 
 /// Progress of an observer's connection, named after the packet or event that it waits for.

@@ -6,16 +6,11 @@
 //! - A blank voter that connects after LEADERINFO was sent waits until a quorum has confirmed the
 //!   established leader. It may have forgotten that it accepted a later epoch, and would otherwise
 //!   revive a deposed leader.
-//! - A learner is never synchronized if it has a committed transaction that this leader is known to
-//!   lack. An observer master applies the same rule to its observers.
 
 use zkd_proto::ids::{Epoch, LinkId, ServerId, Zxid};
-use zkd_proto::planted::{self, Planted};
-use zkd_proto::record::quorum::{QuorumPacket, packet};
 use zkd_proto::time::Instant;
 use zkd_state::quorum::{Coverage, MissingWitnesses, Responses};
 
-use super::committed_log::CommittedLog;
 use super::leader::{Leader, LeaderPhase};
 use super::learner::LearnerKind::Participant;
 use super::learner_handler::{LearnerLink, LinkPhase};
@@ -82,65 +77,9 @@ impl Leader {
         }
     }
 
-    /// Returns true, and sends CONFLICT, if the learner on the link `id` has a committed transaction
-    /// that this leader lacks.
-    pub(super) fn reject_if_commit_is_missing(&mut self, id: LinkId) -> bool {
-        let link = self.links.get(&id);
-        let Some((sid, zxid)) = link.and_then(|link| Some((link.sid, self.missing_commit(link)?)))
-        else {
-            return false;
-        };
-
-        self.out.warnings.push(missing_commit_warning(sid, zxid));
-        let deadline = self.now + self.sync_limit_ms();
-        if let Some(link) = self.links.get_mut(&id) {
-            link.phase = LinkPhase::InConflict;
-            link.silence_deadline = Some(deadline);
-        }
-        self.send(id, QuorumPacket::without_payload(packet::CONFLICT, zxid));
-        true
-    }
-
-    /// Returns the learner's last committed zxid, if this leader's history cannot contain it.
-    fn missing_commit(&self, link: &LearnerLink) -> Option<Zxid> {
-        let zxid = link.committed_zxid?;
-        if self.has_unused_tree || planted::is(Planted::CommittedDiscarded) {
-            return None;
-        }
-
-        let is_missing = if zxid.epoch() < self.epoch() {
-            let inherited = self.discovery.leader_summary.last_zxid;
-            is_missing_from_earlier_epochs(zxid, inherited, &self.writes.history().committed)
-        } else {
-            // Another leader has used this epoch. A server without a roster may be a copy of a
-            // server that follows this leader.
-            link.flags.has_roster && self.unsynchronized_voters.contains(&link.sid)
-        };
-        is_missing.then_some(zxid)
-    }
-
     /// Returns true if `sid` is connected, and waits until this leader is established.
     pub(super) fn is_held(&self, sid: ServerId) -> bool {
         let mut links = self.links.values();
         links.any(|link| link.sid == sid && link.is_held)
     }
-}
-
-/// Returns true if a history cannot contain `zxid`, a transaction from before the current epoch.
-/// `inherited` is the history's last zxid before that epoch, and `log` has its newest transactions.
-pub(super) fn is_missing_from_earlier_epochs(
-    zxid: Zxid,
-    inherited: Zxid,
-    log: &CommittedLog,
-) -> bool {
-    zxid > inherited || log.at_or_before(zxid).is_some_and(|known| known != zxid)
-}
-
-/// Returns the warning of a server that sends CONFLICT to the learner `sid`.
-pub(super) fn missing_commit_warning(sid: ServerId, zxid: Zxid) -> String {
-    format!(
-        "keeping server {sid} out: it has the committed transaction {zxid}, which this server \
-         lacks. Servers have lost data, or were restored. To keep the quorum's data, stop \
-         server {sid} and run `zkd data discard` there"
-    )
 }

@@ -21,6 +21,7 @@ use zkd_proto::time::Instant;
 use zkd_replication::database::{DataDirs, Database, IdentityFiles, purge_if_full};
 use zkd_replication::identity::{IdentityExchange, SharedIdentity};
 use zkd_replication::peer::{Input, PeerConfig, QuorumPeer, RecoveredState};
+use zkd_replication::storage::commit_search::CommitSearch;
 use zkd_replication::storage::{RealDisk, RecoveredData, RecoveryNote};
 use zkd_state::auth::AuthConfig;
 use zkd_state::auth::sasl::NonceKey;
@@ -239,6 +240,7 @@ async fn start_services(
     let (election, quorum_port) = ports.await?;
 
     let replayed_log_bytes = database.storage.replayed_log_bytes();
+    let commit_search = CommitSearch::for_storage(&database.storage);
     let storage = StorageThread::start(
         database.storage,
         (database.upkeep, clean_stop),
@@ -278,6 +280,7 @@ async fn start_services(
         config: peer_config,
         server,
         storage,
+        commit_search,
         links,
         quorum_port,
         master_port: reserve_master_port(config).await?,

@@ -5,6 +5,7 @@
 //! COMMITs, sending COMMITs with the next proposal, and prefetching the znodes of a batch.
 //! `io_uring` made a single write slower.
 
+mod commit_lookup;
 pub(crate) mod dynamic_config;
 pub(crate) mod metrics;
 pub(crate) mod oracle;
@@ -28,6 +29,7 @@ use zkd_proto::time::Instant;
 use zkd_replication::identity::{IdentityAction, IdentityExchange};
 use zkd_replication::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
 use zkd_replication::peer::{DriverCommand, Envelope, Input, PeerConfig, QuorumPeer, StartServing};
+use zkd_replication::storage::commit_search::CommitSearch;
 use zkd_replication::zab::learner::LearnerKind;
 use zkd_replication::zab::{BatchId, Outgoing, Write};
 use zkd_state::pipeline::{Delivery, TxnDecodeError, ZkServer};
@@ -84,6 +86,7 @@ pub(crate) struct RuntimeDriver {
     pub(crate) sender: DriverSender,
     pub(crate) server: Arc<ZkServer>,
     pub(crate) storage: StorageThread,
+    pub(crate) commit_search: CommitSearch,
     pub(crate) links: Arc<QuorumLinks>,
     /// The bound quorum port; `None` on a standalone server.
     pub(crate) quorum_port: Option<Arc<ReservedPort>>,
@@ -517,6 +520,7 @@ impl Driver for RuntimeDriver {
             DriverCommand::CloseLeader(link) | DriverCommand::CloseLearner(link) => {
                 self.links.close(link)
             }
+            DriverCommand::LookUpCommit(lookup) => self.look_up_commit(lookup),
             DriverCommand::Reload(batch_id) => self.storage.push(Job::Reload(batch_id)),
             DriverCommand::ReadTxns {
                 link,

@@ -15,8 +15,12 @@ use crate::world::World;
 pub(super) enum RollbackStep {
     TakeSnapshot,
     RollBack(Box<VolumeSnapshot>),
-    /// Start these servers, once the others serve in an epoch after this one.
-    StartIntact(Vec<ServerId>, Epoch),
+    /// Restart all servers but these, once they serve in an epoch after this one. The next leader
+    /// then has the end of the lost epoch only in its files.
+    ElectAgain(Vec<ServerId>, Epoch, u64),
+    /// Start these servers, once the others serve in an epoch after this one. After a second
+    /// election, the number is [`World::count_log_cuts`] at the rollback.
+    StartIntact(Vec<ServerId>, Epoch, Option<u64>),
 }
 
 /// An earlier state of a voter's volume.
@@ -45,8 +49,23 @@ impl World {
                 self.heal_network();
                 StepOutcome::Done
             }
-            (RollbackStep::StartIntact(ids, before), Some((_, epoch))) if epoch > before => {
+            (RollbackStep::ElectAgain(intact, before, cuts), Some((_, epoch)))
+                if epoch > before =>
+            {
+                self.trace(format_args!("operator: restarts the quorum"));
+                for id in Vec::from_iter(self.profile.servers()) {
+                    if !intact.contains(&id) {
+                        self.stop(id);
+                        self.restart(id, DOWNTIME_US);
+                    }
+                }
+                let step = RollbackStep::StartIntact(intact, epoch, Some(cuts));
+                StepOutcome::Next(Task::Rollback(step), DOWNTIME_US)
+            }
+            (RollbackStep::StartIntact(ids, before, cuts), Some((_, epoch))) if epoch > before => {
+                let is_provable = cuts.is_none_or(|cuts| self.are_logs_intact_since(cuts));
                 for id in ids {
+                    self.server(id).protected_zxid.take_if(|_| !is_provable);
                     let delay_us = self.operator.prng.below(1_000_000);
                     self.restart(id, delay_us);
                 }
@@ -112,8 +131,35 @@ impl World {
         self.checks.on_voter_disk_wiped(Zxid::ZERO);
         self.restart_clients();
         self.heal_network();
-        let step = RollbackStep::StartIntact(intact, snapshot.epoch);
+        if self.operator.prng.one_in(2) {
+            let step = RollbackStep::ElectAgain(intact, snapshot.epoch, self.count_log_cuts());
+            return StepOutcome::Next(Task::Rollback(step), DOWNTIME_US + 2_000_000);
+        }
+        let step = RollbackStep::StartIntact(intact, snapshot.epoch, None);
         StepOutcome::Next(Task::Rollback(step), DOWNTIME_US)
+    }
+
+    /// Returns the number of events so far after which a server's logs may not reach back.
+    fn count_log_cuts(&self) -> u64 {
+        let coverage = &self.checks.coverage;
+        coverage.snaps + coverage.purged
+    }
+
+    /// Returns true if every leader can read its logs back to the time of `cuts`, and in time.
+    fn are_logs_intact_since(&self, cuts: u64) -> bool {
+        let mut servers = self.servers.iter();
+        self.count_log_cuts() == cuts
+            && !self.profile.has_slow_reads
+            && servers.all(|server| !server.has_unreported_corruption)
+    }
+
+    /// Checks that a transaction which a leader has not found in its logs is really lost.
+    pub(crate) fn check_commit_is_lost(&mut self, leader: ServerId, zxid: Zxid) {
+        self.trace(format_args!("n{leader} does not find {zxid} in its logs"));
+        if self.checks.is_committed(zxid) && !self.checks.may_be_lost(zxid) {
+            let evidence = format!("reports {zxid} as missing, although it is in the history");
+            self.report_server(leader, "NeedlessDoubt", &evidence);
+        }
     }
 
     /// Checks that a server that starts to serve has not discarded a committed transaction.

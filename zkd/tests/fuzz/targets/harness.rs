@@ -284,6 +284,9 @@ impl Driver for FuzzServer {
             DriverCommand::ReadTxns { link, .. } => {
                 self.inputs.push_back(Input::TxnsRead(link, None))
             }
+            DriverCommand::LookUpCommit(lookup) => self
+                .inputs
+                .push_back(Input::CommitLookedUp(lookup.link, false)),
             DriverCommand::CloseLeader(link) | DriverCommand::CloseLearner(link) => {
                 self.links.remove(&link);
             }

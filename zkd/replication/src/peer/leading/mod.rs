@@ -141,6 +141,10 @@ impl Leading {
                 self.zab
                     .step(now, LeaderInput::TxnsRead(link, txns.map(into_proposals)));
             }
+            Input::CommitLookedUp(link, is_missing) => {
+                self.zab
+                    .step(now, LeaderInput::CommitLookedUp(link, is_missing));
+            }
             Input::Flushed(link) => self.zab.step(now, LeaderInput::Flushed(link)),
             Input::SnapshotSent(link) => self.zab.step(now, LeaderInput::SnapshotSent(link)),
             Input::PortsProbed(sid, error) => core.on_ports_probed(sid, error),
@@ -233,6 +237,8 @@ impl Leading {
             for read in ready.read {
                 core.read_txns(read, self.diff_bytes_max(core, read.link));
             }
+            let lookups = ready.lookups.into_iter().map(DriverCommand::LookUpCommit);
+            core.out.control.extend(lookups);
             let batch = ready
                 .batch_id
                 .map(|id| (id, ready.write, ready.send_after_write));

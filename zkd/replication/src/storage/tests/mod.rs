@@ -1,6 +1,7 @@
 //! Storage tests with data directories captured from Apache ZooKeeper (`testdata/storage`), corrupt
 //! files, and a disk that fails at every call.
 
+mod commit_search;
 mod corruption;
 mod crashes;
 mod files;

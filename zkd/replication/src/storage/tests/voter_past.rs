@@ -19,7 +19,7 @@ fn past(disk: &FaultyDisk) -> StoredPast {
 }
 
 #[test]
-fn the_last_commit_needs_no_fsync_and_outlasts_restarts_but_not_a_copy() {
+fn the_last_commit_needs_no_fsync_and_outlasts_restarts() {
     for (later, expected) in [(None, 3), (Some(4), 4), (Some(9), 5)] {
         let (disk, mut storage) = member();
         let fsyncs = disk.sync_count();
@@ -31,7 +31,21 @@ fn the_last_commit_needs_no_fsync_and_outlasts_restarts_but_not_a_copy() {
         for _ in 0..2 {
             assert_eq!(past(&disk).committed, Some(zxid(1, expected)));
         }
-        assert_eq!(past(&copy_of(&disk)).committed, None);
+    }
+}
+
+#[test]
+fn the_last_commit_counts_in_a_copy_only_if_the_server_had_stopped() {
+    for is_stopped in [false, true] {
+        let (disk, mut storage) = member();
+        if is_stopped {
+            storage.close().unwrap();
+        }
+
+        let copy = copy_of(&disk);
+        for _ in 0..2 {
+            assert_eq!(past(&copy).committed, is_stopped.then_some(zxid(1, 3)));
+        }
     }
 }
 

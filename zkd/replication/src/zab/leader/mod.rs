@@ -15,8 +15,8 @@
 //!
 //! `learner_handler` handles the packets of each connection. The leader never decodes a
 //! transaction, and the caller tracks the sessions. `impl Leader` continues in `admission`,
-//! `heartbeat`, `heartbeat_link`, `leader_sync`, `quorum_check`, `transition` and `witnesses`.
-//! Apache counterpart: `Leader`.
+//! `heartbeat`, `heartbeat_link`, `leader_sync`, `missing_commit`, `quorum_check`, `transition` and
+//! `witnesses`. Apache counterpart: `Leader`.
 
 mod timers;
 
@@ -88,6 +88,8 @@ pub enum LeaderInput {
     /// The result of an entry of [`LeaderReady::read`]: the start of the range, or `None` if the
     /// transactions are unavailable or a snapshot is cheaper.
     TxnsRead(LinkId, Option<Vec<Proposal>>),
+    /// The result of an entry of [`LeaderReady::lookups`]: true if the transaction is missing.
+    CommitLookedUp(LinkId, bool),
     /// This batch and all earlier ones are durable.
     Wrote(BatchId),
     /// The voters that, according to the election, follow or vote for another server.
@@ -307,6 +309,9 @@ impl Leader {
             LeaderInput::SnapshotSent(link) => self.on_snapshot_sent(link),
             LeaderInput::Flushed(link) => self.on_flushed(link),
             LeaderInput::TxnsRead(link, txns) => self.on_txns_read(link, txns),
+            LeaderInput::CommitLookedUp(link, is_missing) => {
+                self.on_commit_looked_up(link, is_missing)
+            }
             LeaderInput::Wrote(batch_id) => self.on_batch_durable(batch_id),
             LeaderInput::Elsewhere(voters) => self.step_down_if_quorum_impossible(&voters),
             LeaderInput::Oracle(is_granted) => {

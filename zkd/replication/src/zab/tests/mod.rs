@@ -3,6 +3,7 @@
 mod admission;
 mod catch_up;
 mod membership;
+mod missing_commit;
 mod observer_master;
 mod pair;
 mod rejections;

@@ -329,6 +329,9 @@ impl Driver for Ensemble {
                     );
                 }
             }
+            DriverCommand::LookUpCommit(lookup) => {
+                self.transmit(me, Input::CommitLookedUp(lookup.link, false));
+            }
             DriverCommand::Reload(_) => {}
         }
     }
