@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use zkd::ids::Zxid;
-use zkd_replication::storage::SET_ASIDE_PREFIX;
+use zkd_replication::storage::{AUTO_DISCARD_PREFIX, SET_ASIDE_PREFIX};
 
 use super::data_dirs::{DataDirs, VERSION_DIR};
 
@@ -92,7 +92,8 @@ fn discarded_dirs(dirs: &DataDirs) -> Vec<PathBuf> {
             let names = file_names(&parent);
             let discarded = names
                 .iter()
-                .filter(|name| name.starts_with(SET_ASIDE_PREFIX));
+                .filter(|name| name.starts_with(SET_ASIDE_PREFIX))
+                .filter(|name| !name.starts_with(AUTO_DISCARD_PREFIX));
             found.extend(discarded.map(|name| parent.join(name)));
         }
     }

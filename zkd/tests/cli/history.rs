@@ -269,15 +269,25 @@ fn points_before_the_logs_or_in_a_fuzzy_snapshot_are_rejected() {
 }
 
 #[test]
-fn proposals_that_a_snap_discarded_are_not_shown() {
+fn txns_that_a_snap_discarded_are_listed_as_such_but_not_rebuilt() {
     let files = Files::copy_of("L-393/after-snap-s2");
     let parts = [
-        "0x200000002 to 0x200000003 were logged but never committed",
+        "0x200000002 to 0x200000003 were discarded",
         "gap: changes between 0x200000001 and 0x300000008",
     ];
     let output = files.expect("history -R /", 0, &parts);
-    assert!(!output.contains("/gone"), "{output}");
-    files.expect("tree show --at 0x200000002", 3, &["never committed"]);
+    assert!(output.contains("/gone"), "{output}");
+    for line in output.lines() {
+        assert_eq!(
+            line.contains("/gone"),
+            line.ends_with("(discarded)"),
+            "{line}"
+        );
+    }
+    let json = r#"{"type":"discarded","change":"create","#;
+    let output = files.expect("history /gone --json", 0, &[json]);
+    assert!(!output.contains("noChanges"), "{output}");
+    files.expect("tree show --at 0x200000002", 3, &["0x200000003, discarded"]);
     files.expect(
         "tree show --at 2026-11-22T02:44:51Z",
         3,

@@ -79,6 +79,27 @@ fn a_server_keeps_its_writes_after_the_others_have_elected_twice() {
 }
 
 #[test]
+fn writes_that_a_server_discards_stay_in_a_file() {
+    let mut nodes = lagging_empty_and_intact();
+    zkd(&nodes[0], "data keep", 0);
+    start(&mut nodes[..2]);
+
+    // Like Apache's files, these now record no commit.
+    for marker in nodes[2].files("synced.") {
+        fs::remove_file(marker).unwrap();
+    }
+    nodes[2].start();
+    assert!(!has(&nodes[2], "/late"));
+
+    let kept = nodes[2].data_dir().join("discarded.auto.1");
+    nodes[2].await_log(&kept.display().to_string());
+    let mut history = std::process::Command::new(env!("CARGO_BIN_EXE_zkd"));
+    let output = history.args(["history", "/late", "--from"]).arg(kept);
+    let output = String::from_utf8(output.output().unwrap().stdout).unwrap();
+    assert!(output.contains("create    /late"), "{output}");
+}
+
+#[test]
 fn a_former_member_runs_standalone_only_after_keep() {
     let mut node = lagging_empty_and_intact().remove(0);
     let host = &node.address.host;

@@ -20,6 +20,7 @@ pub mod catch_up;
 pub mod commit_search;
 mod completeness;
 mod corruption;
+mod discarded;
 pub mod disk;
 mod epoch;
 mod error;
@@ -79,6 +80,9 @@ pub const IDENTITY_FILE: &str = "identity";
 
 /// Start of the name of a directory with files that the server no longer uses.
 pub const SET_ASIDE_PREFIX: &str = "discarded.";
+
+/// Start of the name of such a directory if a truncation has created it, and not an operator.
+pub const AUTO_DISCARD_PREFIX: &str = "discarded.auto.";
 
 /// Storage configuration. The defaults are those of Apache ZooKeeper.
 #[derive(Clone, Debug)]

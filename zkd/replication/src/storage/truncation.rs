@@ -3,6 +3,7 @@
 use zkd_proto::ids::Zxid;
 use zkd_proto::record::persistence::FileHeader;
 
+use super::discarded::DiscardedFiles;
 use super::disk::{Dir, Disk, DiskFile};
 use super::sync_marker::{self, SyncMarker};
 use super::txn_log::{self, LogIndex, LogReader};
@@ -65,6 +66,8 @@ pub(super) fn truncate_point_after<D: Disk>(
 ///    history without a gap.
 /// 3. The rest of the log that contains `point`.
 /// 4. The snapshots after `base`, which contain later transactions or are unreadable.
+///
+/// [`DiscardedFiles`] keeps the removed records and files.
 pub(super) fn discard_after<D: Disk>(
     disk: &D,
     base: Zxid,
@@ -80,8 +83,10 @@ pub(super) fn discard_after<D: Disk>(
         }
         Ok(())
     };
-    let remove = |dir: Dir, name: &str| {
-        disk.remove(dir, name)
+    let mut discarded = DiscardedFiles::after(disk, last);
+    let remove = |discarded: &mut DiscardedFiles<'_, D>, dir: Dir, name: &str| {
+        discarded
+            .keep_and_remove(dir, name)
             .map_err(|e| StorageError::io("remove", &disk.path(dir, name), e))?;
         sync_dir(dir, name)
     };
@@ -96,11 +101,12 @@ pub(super) fn discard_after<D: Disk>(
             if *name == point.name {
                 break;
             }
-            remove(Dir::Log, name)?;
+            remove(&mut discarded, Dir::Log, name)?;
         }
         if point.offset <= FileHeader::LEN as u64 {
-            remove(Dir::Log, &point.name)?;
+            remove(&mut discarded, Dir::Log, &point.name)?;
         } else {
+            discarded.keep_end_of_log(&point.name, point.offset, old_marker);
             truncate_file(disk, &point.name, point.offset, force_sync)?;
             if force_sync {
                 write_truncated_marker(disk, point, old_marker, last)?;
@@ -110,9 +116,11 @@ pub(super) fn discard_after<D: Disk>(
 
     for file in snapshot::list(disk)? {
         if file.zxid > base {
-            remove(Dir::Snap, &file.name)?;
+            remove(&mut discarded, Dir::Snap, &file.name)?;
         }
     }
+
+    discarded.report();
     Ok(())
 }
 

@@ -20,7 +20,7 @@ use zkd::record::txn::{Txn, TxnHeader, TxnRecord};
 
 use self::deletions::DeleteTracker;
 pub(super) use self::deletions::report_omissions;
-use self::output::{LogsStart, Notice, Printer};
+use self::output::{LogsStart, Notice, Printer, TxnStatus};
 use self::replica::Replica;
 use self::sessions::Involvement;
 use super::changes::{self, Change, ChangeKind};
@@ -159,6 +159,7 @@ fn list_changes(args: &HistoryArgs) -> Result<ExitStatus, CommandError> {
         deletes: DeleteTracker::new(args.root()),
         previous: None,
         has_reported_unlisted: false,
+        has_listed_discarded: false,
     };
 
     let progress = Progress::start("reading transactions", Some(total_count));
@@ -173,9 +174,10 @@ fn list_changes(args: &HistoryArgs) -> Result<ExitStatus, CommandError> {
         mut printer,
         mut involved,
         deletes,
+        has_listed_discarded,
         ..
     } = listing;
-    if involved.is_empty() {
+    if involved.is_empty() && !has_listed_discarded {
         printer.flush()?;
         args.check_coverage(&timeline)?;
         printer.notice(&Notice::NoChanges)?;
@@ -205,6 +207,7 @@ struct Listing<'a, W> {
     deletes: DeleteTracker<'a>,
     previous: Option<Stamp>,
     has_reported_unlisted: bool,
+    has_listed_discarded: bool,
 }
 
 impl<W: Write> Listing<'_, W> {
@@ -215,6 +218,9 @@ impl<W: Write> Listing<'_, W> {
         progress: &Progress,
     ) -> Result<(), CommandError> {
         let timeline = self.timeline;
+        if let Some((first, last)) = segment.discarded {
+            self.list_discarded(first, last)?;
+        }
         if let Some(after) = previous_end {
             let before = segment.start();
             self.printer.notice(&Notice::Gap { after, before })?;
@@ -254,10 +260,23 @@ impl<W: Write> Listing<'_, W> {
         if timeline.may_end_uncommitted(segment) {
             self.printer.notice(&Notice::Unconfirmed(segment.end()))?;
         }
-        if let Some((first, last)) = segment.discarded {
-            self.printer.notice(&Notice::Discarded { first, last })?;
-        }
         Ok(())
+    }
+
+    /// Lists the transactions that a SNAP has replaced. The reports on deletes and sessions omit
+    /// them, because they are not part of the history.
+    fn list_discarded(&mut self, first: Zxid, last: Zxid) -> Result<(), CommandError> {
+        self.printer.notice(&Notice::Discarded { first, last })?;
+        self.timeline.read_txns(first, last, |record| {
+            let txn = timeline::decode(record)?;
+            changes::for_each(&txn.txn, record.zxid, |change| {
+                if self.args.includes_txn(&txn.header) && self.args.includes_path(change.path) {
+                    self.has_listed_discarded = true;
+                    self.printer.change(&txn, &change, TxnStatus::Discarded)?;
+                }
+                Ok(())
+            })
+        })
     }
 
     /// Prints the value of PATH in the segment's oldest snapshot, if no logged transaction set it.
@@ -325,6 +344,6 @@ impl<W: Write> Listing<'_, W> {
             let zxid = txn.header.zxid;
             involvement.deletes.get_or_insert((zxid, zxid)).1 = zxid;
         }
-        Ok(self.printer.change(txn, change)?)
+        Ok(self.printer.change(txn, change, TxnStatus::InHistory)?)
     }
 }

@@ -27,6 +27,14 @@ pub(super) enum LogsStart {
     Unknown,
 }
 
+/// Whether a logged transaction belongs to the server's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TxnStatus {
+    InHistory,
+    /// A leader's snapshot has replaced the transaction.
+    Discarded,
+}
+
 /// Statement about the extent or the reliability of the history.
 #[derive(Debug)]
 pub(super) enum Notice {
@@ -42,7 +50,7 @@ pub(super) enum Notice {
         after: Zxid,
         before: Zxid,
     },
-    /// These logged transactions were never committed.
+    /// A leader's snapshot has replaced these logged transactions.
     Discarded {
         first: Zxid,
         last: Zxid,
@@ -95,7 +103,7 @@ impl fmt::Display for Notice {
             ),
             Self::Discarded { first, last } => write!(
                 f,
-                "transactions {first} to {last} were logged but never committed, and are omitted"
+                "transactions {first} to {last} were discarded, because the leader lacked them"
             ),
             Self::Unconfirmed(zxid) => write!(
                 f,
@@ -103,7 +111,7 @@ impl fmt::Display for Notice {
             ),
             Self::DigestMismatch(zxid) => write!(
                 f,
-                "digest mismatch at {zxid}: earlier transactions are missing or were never committed"
+                "digest mismatch at {zxid}: earlier transactions are missing or were discarded"
             ),
             Self::Clock { earlier, later } => {
                 write!(f, "the clock went backwards from {earlier} to {later}")
@@ -123,6 +131,10 @@ impl fmt::Display for Notice {
 struct ChangeLine<'a> {
     #[serde(rename = "type")]
     kind: &'static str,
+    /// The kind of a discarded change. Its type is `discarded`, so that no program takes it for a
+    /// part of the history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    change: Option<&'static str>,
     time: i64,
     zxid: String,
     session: String,
@@ -203,17 +215,28 @@ impl<W: Write> Printer<W> {
         writeln!(self.out, " {data} version {version}, created {created}")
     }
 
-    pub(super) fn change(&mut self, txn: &TxnRecord, change: &Change<'_>) -> io::Result<()> {
+    pub(super) fn change(
+        &mut self,
+        txn: &TxnRecord,
+        change: &Change<'_>,
+        status: TxnStatus,
+    ) -> io::Result<()> {
         let header = &txn.header;
         let kind = change.kind;
         let has_data = matches!(kind, ChangeKind::Create | ChangeKind::SetData);
         let has_acl = matches!(kind, ChangeKind::Create | ChangeKind::SetAcl);
         let session = header.client_id.to_string();
         let cause = cause(txn);
+        let is_discarded = status == TxnStatus::Discarded;
 
         if self.as_json {
             let line = ChangeLine {
-                kind: kind.name(),
+                kind: if is_discarded {
+                    "discarded"
+                } else {
+                    kind.name()
+                },
+                change: is_discarded.then_some(kind.name()),
                 time: header.time,
                 zxid: header.zxid.to_string(),
                 session,
@@ -246,10 +269,10 @@ impl<W: Write> Printer<W> {
             (_, EphemeralKind::Ttl(ttl_ms)) => write!(out, " ttl {ttl_ms} ms")?,
             (_, other) => write!(out, " {}", znode_text::kind_name(other))?,
         }
-        match cause {
-            Some(cause) => writeln!(out, " ({cause})"),
-            None => writeln!(out),
+        for remark in cause.into_iter().chain(is_discarded.then_some("discarded")) {
+            write!(out, " ({remark})")?;
         }
+        writeln!(out)
     }
 
     fn start_row(&mut self, stamp: Stamp, actor: &str, what: &str, path: &str) -> io::Result<()> {

@@ -67,7 +67,7 @@ pub(in crate::command) enum TimelineError {
     },
     #[error(
         "digest mismatch: the tree at {zxid}, rebuilt from {snapshot}, differs from the leader's. \
-         Transactions are missing or were never committed, or the snapshot contains later ones. \
+         Transactions are missing or were discarded, or the snapshot contains later ones. \
          Use the files of another server, or accept a possibly wrong tree with --ignore-digest"
     )]
     DigestMismatch { zxid: Zxid, snapshot: String },

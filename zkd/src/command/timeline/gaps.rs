@@ -1,7 +1,8 @@
 //! Compares the transactions before a gap with the snapshot after it.
 //!
-//! A server that receives a SNAP keeps its old transaction log. That log may end with proposals
-//! that were never committed, and it may or may not lack transactions that were.
+//! A server that receives a SNAP keeps its old transaction log. That log may end with transactions
+//! that the leader lacked, and it may or may not lack some of the leader's. The files cannot show
+//! whether a discarded transaction had been committed.
 
 use std::collections::HashMap;
 
@@ -19,7 +20,7 @@ const RESTORED_COUNTER_MIN: u32 = 1 << 30;
 
 impl Timeline {
     /// Closes the gaps in which nothing is missing, and removes from the segments the transactions
-    /// that provably were never committed. Both can only occur where the epoch changes.
+    /// that a SNAP has provably discarded. Both can only occur where the epoch changes.
     pub(super) fn examine_gaps(&mut self) -> Result<(), CommandError> {
         for index in (1..self.segments.len()).rev() {
             let before = &self.segments[index - 1];
@@ -40,8 +41,8 @@ impl Timeline {
             if is_unchanged {
                 let after = self.segments.remove(index);
                 self.segments[index - 1].ranges.extend(after.ranges);
-                self.segments[index - 1].discarded = after.discarded;
-            } else if let Some(trimmed) = self.without_uncommitted(before, &loaded.tree)? {
+            } else if let Some((trimmed, first)) = self.without_discarded(before, &loaded.tree)? {
+                self.segments[index].discarded = Some((first, before.end()));
                 self.segments[index - 1] = trimmed;
             }
         }
@@ -51,13 +52,13 @@ impl Timeline {
         Ok(())
     }
 
-    /// Returns `segment` without the transactions at its end that `later_tree` contradicts, or
-    /// `None` if there are none. A leader commits in order, so all after the first one go too.
-    fn without_uncommitted(
+    /// Returns `segment` without the transactions at its end that `later_tree` contradicts, and
+    /// the first of those, if there is one. A leader commits in order, so all later ones go too.
+    fn without_discarded(
         &self,
         segment: &Segment,
         later_tree: &DataTree,
-    ) -> Result<Option<Segment>, CommandError> {
+    ) -> Result<Option<(Segment, Zxid)>, CommandError> {
         let Some(range) = segment.ranges.last() else {
             return Ok(None);
         };
@@ -90,12 +91,11 @@ impl Timeline {
         };
 
         let mut trimmed = segment.clone();
-        trimmed.discarded = Some((first_discarded, range.last.zxid));
         trimmed.ranges.pop();
         trimmed
             .ranges
             .extend(last_kept.map(|last| TxnRange { last, ..*range }));
-        Ok(Some(trimmed))
+        Ok(Some((trimmed, first_discarded)))
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) struct Segment {
     /// Zxid of the snapshot that directly precedes the first transaction, if there is one.
     pub(super) base: Option<Zxid>,
     pub(super) ranges: Vec<TxnRange>,
-    /// First and last zxid of logged transactions after the end that were never committed.
+    /// First and last zxid of logged transactions before the base, which that snapshot has replaced.
     pub(super) discarded: Option<(Zxid, Zxid)>,
 }
 
@@ -212,6 +212,9 @@ impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("The files hold:")?;
         for (segment, oldest_snapshot) in &self.segments {
+            if let Some((first, last)) = segment.discarded {
+                write!(f, "\n  transactions {first} to {last}, discarded")?;
+            }
             match (segment.logged(), oldest_snapshot) {
                 (None, _) => write!(f, "\n  the snapshot at {}, without logs", segment.end())?,
                 (Some((first, last)), None) => {
@@ -221,9 +224,6 @@ impl fmt::Display for Coverage {
                     f,
                     "\n  transactions {first} to {last}; the oldest snapshot is at {zxid}"
                 )?,
-            }
-            if let Some((first, last)) = segment.discarded {
-                write!(f, "\n  transactions {first} to {last}, never committed")?;
             }
         }
         Ok(())

@@ -14,6 +14,7 @@
 //! File formats and names are left to the sibling modules. The simulator's implementation injects
 //! these faults.
 
+mod discard_dirs;
 mod failed_reads;
 mod file_handle;
 
@@ -29,6 +30,7 @@ use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 use zkd_proto::log;
 
+pub use self::discard_dirs::DiscardDirs;
 pub use self::failed_reads::FailedReads;
 use super::StorageError;
 
@@ -130,6 +132,11 @@ pub trait Disk: Clone + fmt::Debug + Send + 'static {
 
     /// Gives a file the current time if that is possible, for scripts that purge by age.
     fn touch(&self, _dir: Dir, _name: &str) {}
+
+    /// Returns the place for what one truncation removes, if this disk has one.
+    fn discard_dirs(&self) -> Option<DiscardDirs> {
+        None
+    }
 
     /// Returns the size and the free space of the volume of `dir`, if they are known.
     fn space(&self, _dir: Dir) -> Option<VolumeSpace> {
@@ -534,6 +541,10 @@ impl Disk for RealDisk {
 
     fn is_missing(&self, dir: Dir, name: &str) -> bool {
         matches!(self.path(dir, name).try_exists(), Ok(false))
+    }
+
+    fn discard_dirs(&self) -> Option<DiscardDirs> {
+        Some(DiscardDirs::default())
     }
 
     fn space(&self, dir: Dir) -> Option<VolumeSpace> {

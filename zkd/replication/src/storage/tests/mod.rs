@@ -4,6 +4,7 @@
 mod commit_search;
 mod corruption;
 mod crashes;
+mod discarded;
 mod files;
 mod floors;
 mod inspect;
