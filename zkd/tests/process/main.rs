@@ -8,6 +8,7 @@
 mod abusive_clients;
 mod admin;
 mod admin_https;
+mod apache_data;
 mod bad_input;
 mod client;
 mod crash;

@@ -176,6 +176,8 @@ pub(crate) struct StoredPast {
     pub has_own_floor: bool,
     pub restored_epoch: Option<Epoch>,
     pub committed: Option<Zxid>,
+    /// True if the newest transactions may have come from an Apache leader.
+    pub has_apache_data: bool,
 }
 
 /// Writer of one server's transaction log and epoch files.

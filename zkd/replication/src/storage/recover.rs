@@ -151,6 +151,7 @@ impl<D: Disk> Storage<D> {
             has_own_floor: found.has_own_floor,
             restored_epoch: restored::read(&storage.disk, epochs.current),
             committed: found.committed,
+            has_apache_data: history.may_end_with_apache_txns(),
         };
         storage.accepts_damaged_history = trusts_damaged;
         storage.replayed_log_count = history.replayed_log_count();

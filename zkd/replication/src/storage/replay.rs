@@ -128,6 +128,17 @@ impl ReplayedHistory {
         self.snapshot_zxid.is_some() || self.replayed > 0
     }
 
+    /// Returns true unless the history is empty, or a sync marker shows that zkd's digests bound
+    /// this server in the epoch of its last transaction.
+    pub(super) fn may_end_with_apache_txns(&self) -> bool {
+        let mut logs = self.scanned_logs.iter().rev();
+        let newest = logs.find_map(|log| Some((log.last_zxid_and_offset?.0, log.marker)));
+        let is_from_zkd = newest.is_some_and(|(zxid, marker)| {
+            zxid == self.last && marker.and_then(|marker| marker.zkd_epoch) == Some(zxid.epoch())
+        });
+        self.last > Zxid::ZERO && !is_from_zkd
+    }
+
     /// Returns the number of logs that have transactions after the snapshot.
     pub(super) fn replayed_log_count(&self) -> usize {
         let ends = self

@@ -33,7 +33,7 @@
 //! Two optional values follow. Each is absent or zeroed until it is known.
 //!
 //! ```text
-//!  8 bytes   i64 newest epoch in this log whose leader was zkd
+//!  8 bytes   i64 newest epoch in this log in which a zkd leader's digests bound this server
 //!  8 bytes   i64 Adler-32 of the epoch
 //!  8 bytes   i64 zxid of the last fsynced transaction that a member knew to be committed
 //!  8 bytes   i64 Adler-32 of the zxid
@@ -83,7 +83,7 @@ pub(super) struct SyncMarker {
     pub end: u64,
     /// Zxid of the last fsynced transaction, or `prev_zxid` if the log has none.
     pub last_fsynced_zxid: Zxid,
-    /// Newest epoch in the log whose digests are known to have been computed by zkd.
+    /// Newest epoch in the log whose digests zkd has computed, and this server had to match.
     pub zkd_epoch: Option<Epoch>,
     /// The newest transaction up to `last_fsynced_zxid` that was known to be committed.
     pub committed: Option<Zxid>,

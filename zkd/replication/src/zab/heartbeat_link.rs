@@ -83,6 +83,9 @@ pub(crate) struct Heartbeat {
     pub(crate) is_unreachable: bool,
     /// Set by the leader: see [`Leader::quorum_silence_ms`].
     pub(crate) quorum_silence_ms: u64,
+    /// Whether the learner's tree matches the leader's digests, if that is known. In the echo:
+    /// whether a quorum's trees have.
+    pub(crate) matches_digest: Option<bool>,
 }
 
 impl Heartbeat {
@@ -95,6 +98,8 @@ impl Heartbeat {
         out.bool(self.is_lagging);
         out.bool(self.is_unreachable);
         out.long(self.quorum_silence_ms.cast_signed());
+        out.bool(self.matches_digest.is_some());
+        out.bool(self.matches_digest == Some(true));
         let sent_at = Zxid(self.sent_at.0.cast_signed());
         QuorumPacket::with_payload(packet::HEARTBEAT, sent_at, data)
     }
@@ -109,8 +114,12 @@ impl Heartbeat {
             is_disk_stalled: reader.bool("heartbeat flag")?,
             is_lagging: reader.bool("heartbeat flag")?,
             is_unreachable: reader.bool("heartbeat flag")?,
-            // An older zkd omits this field.
+            // An older zkd omits the remaining fields.
             quorum_silence_ms: reader.long("quorum silence").map_or(0, i64::cast_unsigned),
+            matches_digest: match reader.bool("digest flag") {
+                Ok(true) => Some(reader.bool("digest result")?),
+                _ => None,
+            },
         })
     }
 }
@@ -250,6 +259,7 @@ impl Leader {
             link.heartbeat_at = now;
             link.has_sent_heartbeat = true;
         }
+        self.count_digest_results();
         self.echo(id, heartbeat);
     }
 
@@ -261,6 +271,7 @@ impl Leader {
         }
         heartbeat.grace = self.common_grace();
         heartbeat.quorum_silence_ms = self.quorum_silence_ms(now);
+        heartbeat.matches_digest = self.quorum_matches_digest;
         heartbeat.is_unreachable = self.unreachable_learners.contains(&heartbeat.learner);
         self.out
             .send

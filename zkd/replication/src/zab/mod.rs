@@ -25,6 +25,7 @@
 
 mod admission;
 pub mod committed_log;
+mod digest_quorum;
 mod discovery;
 mod feed;
 mod heartbeat;

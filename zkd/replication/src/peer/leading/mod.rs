@@ -270,6 +270,9 @@ impl Leading {
             if self.serving {
                 core.record_committed(self.zab.last_applied());
             }
+            if core.server.has_apache_data() && self.zab.has_quorum_matched_digest() {
+                core.server.set_apache_data(false);
+            }
             for (session, timeout_ms) in ready.touched {
                 self.source
                     .sessions

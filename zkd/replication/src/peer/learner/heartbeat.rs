@@ -134,6 +134,9 @@ impl LearnerRole {
                 }
 
                 core.server.leases().set_grace_ms(echo.grace.ms().into());
+                if echo.matches_digest == Some(true) {
+                    core.server.set_apache_data(false);
+                }
                 core.report_own(Problem::Lagging, echo.is_lagging);
                 core.report_own(Problem::Unreachable, echo.is_unreachable);
             }
@@ -178,6 +181,7 @@ impl LearnerRole {
             is_lagging: false,
             is_unreachable: false,
             quorum_silence_ms: 0,
+            matches_digest: core.server.matches_digests_of(self.zab.epoch()),
         };
         if heartbeat.unanswered < UNANSWERED_MAX
             || now - heartbeat.sent_at >= HEARTBEAT_SLOW_INTERVAL_MS

@@ -1,6 +1,7 @@
 //! Requests that a learner sends to its leader, and the routing of the responses. Responses have no
 //! id, so each kind is matched to its requests by order.
 
+use zkd_proto::event::ServerState;
 use zkd_proto::ids::{ConnId, LinkId, SessionId, Xid, Zxid};
 use zkd_proto::planted::{self, Planted};
 use zkd_proto::record::opcode::OpCode;
@@ -228,6 +229,10 @@ impl LearnerRole {
                 self.features.grants_leases = Some(valid);
                 if valid {
                     core.server.set_zkd_epoch(self.zab.epoch());
+                }
+                // An observer's tree is in no quorum, so it yields to a zkd leader at once.
+                if !valid || self.state == ServerState::Observing {
+                    core.server.set_apache_data(!valid);
                 }
                 core.server.leases().set_enforced(valid);
                 core.leases.is_end_unsupported = !valid;

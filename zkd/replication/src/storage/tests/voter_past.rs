@@ -50,6 +50,19 @@ fn the_last_commit_counts_in_a_copy_only_if_the_server_had_stopped() {
 }
 
 #[test]
+fn data_counts_as_apaches_unless_zkd_logged_its_end_or_there_is_none() {
+    assert!(!past(&FaultyDisk::with_unique_device_id()).has_apache_data);
+    assert!(!past(&member().0).has_apache_data);
+
+    for (name, ..) in APACHE_DIRS {
+        let disk = captured_disk(name);
+        for _ in 0..2 {
+            assert!(past(&disk).has_apache_data, "{name}");
+        }
+    }
+}
+
+#[test]
 fn a_member_is_restored_from_a_shorter_copy_until_it_has_a_leader() {
     for is_shorter in [false, true] {
         let (disk, mut storage) = member();

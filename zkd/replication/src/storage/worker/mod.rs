@@ -35,7 +35,7 @@ pub trait Host<D: Disk> {
     /// Returns the data tree that the server applies transactions to.
     fn tree(&self) -> &RwLock<DataTree>;
 
-    /// Returns the newest epoch whose leader is known to be zkd.
+    /// Returns the newest epoch in which the digests of a zkd leader bind this server.
     fn zkd_epoch(&self) -> Epoch {
         Epoch::NONE
     }

@@ -129,7 +129,8 @@ fn a_wrong_digest_counts_only_if_the_leader_of_its_epoch_was_zkd() {
             ];
             worker.submit(writes, BatchId(1), &mut host).unwrap();
         }
-        let recovered = open(&disk).1;
+        let (worker, recovered) = open(&disk);
+        assert_eq!(worker.storage().past.has_apache_data, !is_diverged);
         assert_eq!(recovered.untrusted.is_some(), is_diverged, "{zkd_epoch}");
         assert_eq!(recovered.notes.len(), 1, "the mismatch is reported");
     }

@@ -15,8 +15,8 @@
 //!
 //! `learner_handler` handles the packets of each connection. The leader never decodes a
 //! transaction, and the caller tracks the sessions. `impl Leader` continues in `admission`,
-//! `heartbeat`, `heartbeat_link`, `leader_sync`, `missing_commit`, `quorum_check`, `transition` and
-//! `witnesses`. Apache counterpart: `Leader`.
+//! `digest_quorum`, `heartbeat`, `heartbeat_link`, `leader_sync`, `missing_commit`, `quorum_check`,
+//! `transition` and `witnesses`. Apache counterpart: `Leader`.
 
 mod timers;
 
@@ -212,6 +212,8 @@ pub struct Leader {
     pub(crate) grace: LeaseGrace,
     /// The learners whose ports this server cannot connect to.
     pub(crate) unreachable_learners: Vec<ServerId>,
+    /// Whether a quorum has matched this leader's digests, or differs from them.
+    pub(super) quorum_matches_digest: Option<bool>,
     /// The learners that get a SNAP, whatever their last zxid is.
     pub(crate) snap_only_learners: BTreeSet<ServerId>,
     /// True if no client has changed this leader's tree, which then conflicts with no other.
@@ -272,6 +274,7 @@ impl Leader {
             bytes: ProposalBytes::default(),
             grace: LeaseGrace::NoEarlyElection,
             unreachable_learners: Vec::new(),
+            quorum_matches_digest: None,
             snap_only_learners: BTreeSet::new(),
             has_unused_tree: false,
             has_observer_masters: false,
@@ -831,6 +834,7 @@ impl Leader {
             self.send_up_to_date(id);
         }
         self.activate_inherited_view();
+        self.count_digest_results();
         self.check_quorum_for_held_voters();
     }
 

@@ -267,6 +267,7 @@ fn leases_get_the_grace_only_while_every_voter_is_known_to_grant_it() {
                 is_lagging: false,
                 is_unreachable: false,
                 quorum_silence_ms: 0,
+                matches_digest: None,
             };
             let _ = connect(&mut leader, u64::from(sid) + 10, heartbeat.encode());
         }

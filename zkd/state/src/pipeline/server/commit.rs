@@ -194,30 +194,37 @@ impl<'a> CommitBatch<'a> {
 
     /// Compares the tree's digest with the expected digest in `record`, if it has one.
     ///
-    /// A mismatch is counted and, once per epoch, logged. If zkd computed the digest, it also marks
-    /// the tree as diverged. Mismatches are ignored until the server leads or follows, because a
-    /// tree from a fuzzy snapshot may still be catching up.
+    /// A mismatch is counted and, once per epoch, logged. If the digest binds this server
+    /// ([`ZkServer::zkd_epoch`]), it also marks the tree as diverged. Mismatches are ignored until
+    /// the server leads or follows, because a tree from a fuzzy snapshot may still be catching up.
     fn compare_digest(&self, tree: &DataTree, record: &TxnRecordRef<'_>) {
         let Some(expected) = record.digest.filter(|d| d.version == digest::VERSION) else {
             return;
         };
+        let server = self.server;
+        let epoch = record.header.zxid.epoch();
         let found = tree.digest();
-        if found == expected.tree_digest
-            || !self.server.is_tree_committed()
-            || planted::is(Planted::DigestSkipped)
-        {
+        if found == expected.tree_digest {
+            // Other threads read the neighboring fields, so avoid a write for each transaction.
+            if server.digest_match_epoch.load(Ordering::Relaxed) != epoch.0 {
+                server.digest_match_epoch.store(epoch.0, Ordering::Relaxed);
+            }
+            return;
+        }
+        if !server.is_tree_committed() || planted::is(Planted::DigestSkipped) {
             return;
         }
 
-        let server = self.server;
-        let epoch = record.header.zxid.epoch();
         let metrics = server.metrics();
         if server
             .digest_mismatch_epoch
             .swap(epoch.0, Ordering::Relaxed)
             != epoch.0
         {
-            let consequence = if matches!(
+            let consequence = if server.has_apache_data() {
+                "this server's znodes differ from the leader's digest; they may come from Apache \
+                 ZooKeeper, so it keeps them until a quorum matches the digest of a zkd leader"
+            } else if matches!(
                 server.state(),
                 ServerState::Leading | ServerState::Standalone
             ) {

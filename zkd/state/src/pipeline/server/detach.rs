@@ -50,7 +50,7 @@ impl ZkServer {
             .into_iter()
             .filter_map(|cnxn| cnxn.as_ref().state().attached_session())
             .collect();
-        let epoch = self.zkd_epoch();
+        let epoch = Epoch(self.zkd_epoch.load(std::sync::atomic::Ordering::Relaxed));
         (!sessions.is_empty()).then_some(DetachedSessions { epoch, sessions })
     }
 }

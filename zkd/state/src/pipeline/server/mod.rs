@@ -147,8 +147,12 @@ pub struct ZkServer {
     config_node: Mutex<Option<ConfigNode>>,
     /// Epoch of the last transaction whose digest differed from the tree's, or [`Epoch::NONE`].
     digest_mismatch_epoch: AtomicI64,
+    /// Epoch of the last transaction whose digest matched the tree's, or [`Epoch::NONE`].
+    digest_match_epoch: AtomicI64,
     /// Newest epoch whose leader is known to be zkd, or [`Epoch::NONE`].
     zkd_epoch: AtomicI64,
+    /// See [`Self::set_apache_data`].
+    has_apache_data: AtomicBool,
     /// Whether digests are known to be incomparable: even a copy of the leader's tree gives a
     /// different digest on this server.
     ignores_digests: AtomicBool,
@@ -229,7 +233,9 @@ impl ZkServer {
             state: Mutex::new(ServerState::Looking),
             config_node: Mutex::default(),
             digest_mismatch_epoch: AtomicI64::new(Epoch::NONE.0),
+            digest_match_epoch: AtomicI64::new(Epoch::NONE.0),
             zkd_epoch: AtomicI64::new(Epoch::NONE.0),
+            has_apache_data: AtomicBool::new(false),
             ignores_digests: AtomicBool::new(false),
             nonce_key: NonceKey::default(),
         }
@@ -325,6 +331,8 @@ impl ZkServer {
         self.registry.lock().renegotiated_timeouts.clear();
         self.on_truncated(last_zxid);
         self.clear_digest_mismatch();
+        self.digest_match_epoch
+            .store(Epoch::NONE.0, Ordering::Relaxed);
         self.ignores_digests.store(false, Ordering::Relaxed);
     }
 
@@ -351,9 +359,35 @@ impl ZkServer {
         self.zkd_epoch.store(epoch.0, Ordering::Relaxed);
     }
 
-    /// Returns the newest epoch whose leader is known to be zkd.
+    /// Returns the newest epoch whose digests bind this server: its leader is known to be zkd, and
+    /// the tree is not [Apache's data](Self::set_apache_data).
     pub fn zkd_epoch(&self) -> Epoch {
-        Epoch(self.zkd_epoch.load(Ordering::Relaxed))
+        match self.has_apache_data() {
+            true => Epoch::NONE,
+            false => Epoch(self.zkd_epoch.load(Ordering::Relaxed)),
+        }
+    }
+
+    /// Sets whether the tree may have grown under an Apache leader, and no quorum has matched a zkd
+    /// leader's digest since. Any server may have diverged unnoticed in that time, including the
+    /// leader, so a mismatch is only logged and counted.
+    pub fn set_apache_data(&self, has_apache_data: bool) {
+        self.has_apache_data
+            .store(has_apache_data, Ordering::Relaxed);
+    }
+
+    /// Returns the value of [`Self::set_apache_data`].
+    pub fn has_apache_data(&self) -> bool {
+        self.has_apache_data.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the tree has matched the digests of `epoch`, or `None` if it was compared
+    /// with none of them.
+    pub fn matches_digests_of(&self, epoch: Epoch) -> Option<bool> {
+        if self.digest_mismatch_epoch.load(Ordering::Relaxed) == epoch.0 {
+            return Some(false);
+        }
+        (self.digest_match_epoch.load(Ordering::Relaxed) == epoch.0).then_some(true)
     }
 
     /// Returns true if the tree's digest has differed from one that zkd computed; Apache's can

@@ -1,6 +1,7 @@
 //! An ensemble of real peers in virtual time. Messages and fsyncs take no time, and faults occur
 //! only where a test injects them. The transaction log is never truncated.
 
+mod apache_data;
 mod early_reads;
 mod health;
 mod replaced_leader;

@@ -33,6 +33,7 @@ impl Follower {
             is_lagging: false,
             is_unreachable: false,
             quorum_silence_ms: 0,
+            matches_digest: None,
         };
         let link = self.heartbeat_link.unwrap();
         self.step(Input::LeaderPacket(link, echo.encode()))

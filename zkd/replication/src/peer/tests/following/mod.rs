@@ -534,6 +534,20 @@ fn only_a_mismatch_with_a_zkd_leader_has_consequences() {
     }
 }
 
+#[test]
+fn a_voter_that_has_followed_apache_keeps_its_tree_after_a_mismatch() {
+    for (first_leader, is_kept) in [(APACHE, true), (ZKD, false)] {
+        let (mut server, _) = Follower::start(HistoryDefect::None);
+        server.join(first_leader);
+        server.close(server.link);
+
+        server.join(ZKD);
+        let _ = server.commit(1, OpCode::CreateSession, session(), 12345);
+        let _ = server.step(Input::Timeout);
+        assert_eq!(server.server.is_serving(), is_kept);
+    }
+}
+
 /// The leader dies between the snapshot and UPTODATE. The server now has that leader's tree and
 /// votes normally.
 #[test]
