@@ -27,10 +27,9 @@ use super::path_walk::without_aliases;
 use super::replaced_data::ReplacedData;
 use super::{CommandError, print_stderr};
 
-/// The first line of a restore. A server rejects a client that has seen a later zxid than its own.
+/// The first line of a restore. Not every restore ends the old sessions.
 const RESTART_CLIENTS: &str = "Restart every client that was connected before the restore, if \
-    you restore all servers: the zxids go back, and the servers reject clients that have seen a \
-    later zxid\n";
+    you restore all servers: such a client may rely on locks and data that the backup lacks\n";
 
 /// Arguments of `restore`.
 #[derive(Debug, Args)]

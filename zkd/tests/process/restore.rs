@@ -5,6 +5,7 @@ use std::net::TcpListener;
 
 use nix::sys::signal::Signal;
 
+use crate::client::Client;
 use crate::data_state::{status, zkd};
 use crate::harness::{Ensemble, Node};
 use crate::identity::{await_id, stop, used_ensemble};
@@ -74,6 +75,31 @@ fn a_voter_that_missed_a_restore_cannot_win_an_election() {
     stale[0].start();
     assert!(has(&stale[0], "/acknowledged"));
     assert_eq!(await_id(stale), id);
+}
+
+#[test]
+fn only_a_restore_with_a_name_ends_the_sessions_of_the_backup() {
+    let mut node = Node::standalone("");
+    node.start();
+    let old = node.connect();
+    create(&node, "/backed-up");
+    node.stop();
+    let backup = back_up(&node);
+
+    for (option, is_ended) in [("", false), ("--new-ensemble=a ", true)] {
+        restore(&node, &format!("{option}{backup}"));
+        node.start();
+        let resumed = Client::reattach(&node.address.client(), &old).unwrap();
+        assert_eq!(resumed.session != old.session, is_ended);
+
+        // The sessions that began after the restore outlast a restart.
+        let new = node.connect();
+        node.stop();
+        node.start();
+        let resumed = Client::reattach(&node.address.client(), &new).unwrap();
+        assert_eq!(resumed.session, new.session);
+        node.stop();
+    }
 }
 
 #[test]

@@ -173,6 +173,11 @@ impl<D: Disk> Database<D> {
         let voter = VoterRecord {
             roster: files.record.roster.clone(),
             restored_epoch: past.restored_epoch,
+            new_ensemble_zxid: files
+                .record
+                .restore
+                .as_ref()
+                .map(|origin| Zxid(origin.zxid)),
             has_apache_data: past.has_apache_data && is_member,
             committed: past.committed.filter(|_| is_member),
             trusts_damaged: settings.trusts_damaged,

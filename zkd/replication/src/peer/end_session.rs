@@ -1,4 +1,4 @@
-//! Ends a session at an operator's request, in any role.
+//! Ends a session at an operator's request, in any role, and all sessions after a restore.
 //!
 //! Invariant: the session ends by expiring. Closing it at once would give its locks to other
 //! clients while a slow or partitioned server still serves the holder under a valid lease. The
@@ -8,7 +8,7 @@
 //! Only the leader's memory records the request, so the requester repeats it until the session is
 //! gone. A repetition does not move the deadline. Apache ZooKeeper has no counterpart.
 
-use zkd_proto::ids::SessionId;
+use zkd_proto::ids::{SessionId, Zxid};
 use zkd_proto::log;
 use zkd_proto::time::Now;
 use zkd_state::session::SessionTracker;
@@ -42,4 +42,26 @@ pub(super) fn end_tracked_session(core: &PeerCore, sessions: &mut SessionTracker
         log::info!("rejecting session {id} until it expires, as end_session has requested");
     }
     core.server.disconnect_ended(id);
+}
+
+/// Ends all sessions if this server begins to serve exactly the data of `zkd restore --new-ensemble`,
+/// with a history that ends at `last_zxid`. Their clients may have seen later states, and would
+/// otherwise continue with locks that the restored data does not give them.
+pub(super) fn end_sessions_after_restore(
+    core: &PeerCore,
+    sessions: &mut SessionTracker,
+    last_zxid: Zxid,
+) {
+    if core.new_ensemble_zxid != Some(last_zxid) {
+        return;
+    }
+
+    let tree = core.server.tree().read();
+    for &id in tree.sessions().keys() {
+        sessions.end(id, core.now.instant);
+    }
+    log::info!(
+        "rejecting the {} sessions of the restored backup until they expire",
+        tree.sessions().len()
+    );
 }

@@ -393,6 +393,8 @@ struct PeerCore {
     digest_repair_epoch: Option<Epoch>,
     /// The progress of the last restore on this server.
     restore: Option<RestoreState>,
+    /// The last zxid of the backup, if `zkd restore --new-ensemble` wrote this server's database.
+    new_ensemble_zxid: Option<Zxid>,
     /// Why the last transfer to a chosen server was abandoned, if it was.
     transfer_error: Option<TransferError>,
     /// Set while client connections are held for the next leader.
@@ -438,6 +440,7 @@ impl PeerCore {
             defect: HistoryDefect::None,
             digest_repair_epoch: None,
             restore: None,
+            new_ensemble_zxid: None,
             transfer_error: None,
             failover: None,
             tail: None,

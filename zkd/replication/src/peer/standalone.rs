@@ -14,6 +14,7 @@ use zkd_proto::record::opcode::OpCode;
 use zkd_state::pipeline::{Delivery, EncodedTxn, Origin, Request};
 use zkd_state::session::{Owner, SessionTracker};
 
+use super::end_session::end_sessions_after_restore;
 use super::txn_source::TxnSource;
 use super::{Input, PeerCore, WriteBatch};
 use crate::zab::{BatchId, History, Write};
@@ -42,6 +43,7 @@ impl Standalone {
     pub(super) fn new(core: &mut PeerCore, history: History) -> Self {
         let mut source = TxnSource::new(core, 0);
         source.start(core);
+        end_sessions_after_restore(core, &mut source.sessions, history.last_zxid);
         let (state, reason) = (ServerState::Standalone, "start".to_owned());
         core.out.events.push(PeerEvent::State { state, reason });
         core.start_serving(state, Epoch(0), history.last_zxid);

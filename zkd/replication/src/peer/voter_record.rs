@@ -31,6 +31,7 @@ impl QuorumPeer {
     /// Sets what a member's files record about its past. Call this before [`Self::start`].
     pub fn with_voter_record(mut self, record: VoterRecord) -> Self {
         let core = &mut self.core;
+        core.new_ensemble_zxid = record.new_ensemble_zxid;
         core.server.set_apache_data(record.has_apache_data);
         core.past.restored_epoch = record.restored_epoch;
         core.past.rule.is_disabled = record.trusts_damaged;

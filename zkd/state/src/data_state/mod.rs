@@ -152,6 +152,8 @@ pub struct VoterRecord {
     pub roster: Option<Roster>,
     /// The `currentEpoch` of restored data. The server is blank until it has a later one, or serves.
     pub restored_epoch: Option<Epoch>,
+    /// The last zxid of the backup, if `zkd restore --new-ensemble` wrote the database.
+    pub new_ensemble_zxid: Option<Zxid>,
     /// True if the newest transactions may have come from an Apache leader.
     pub has_apache_data: bool,
     /// The newest transaction of the history that is known to be committed.

@@ -29,6 +29,7 @@ use self::early_reads::BlockedReads;
 use self::requests::LeaderRequest;
 use self::sessions::PendingResponses;
 use self::transfer::Transfer;
+use super::end_session::end_sessions_after_restore;
 use super::looking::{EarlyLearners, NextRole};
 use super::txn_source::TxnSource;
 use super::{DriverCommand, Envelope, HistoryDefect, Input, PeerCore, Role};
@@ -310,6 +311,7 @@ impl Leading {
     fn start_serving(&mut self, core: &mut PeerCore) {
         let epoch = self.zab.epoch();
         self.source.start(core);
+        end_sessions_after_restore(core, &mut self.source.sessions, self.zab.last_applied());
         core.set_next_view(None);
         core.record_service_under(&core.config.view.clone());
         if std::mem::take(&mut core.defect) != HistoryDefect::None {

@@ -5,6 +5,7 @@ mod apache_data;
 mod early_reads;
 mod health;
 mod replaced_leader;
+mod restored_sessions;
 mod roles;
 mod sessions;
 mod transfer;
