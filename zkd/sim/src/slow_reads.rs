@@ -137,10 +137,14 @@ impl Process {
         let is_durable = |result: &JobResult| matches!(result, JobResult::Input(Input::Wrote(_)));
         let is_read = |result: &JobResult| matches!(result, JobResult::Input(Input::TxnsRead(..)));
 
+        let mut read_us_max = u64::MAX;
         if results.iter().all(is_durable) {
             // A TRUNC or a SNAP may have searched the log for the first transaction to remove.
             self.reads.pending_bytes = self.dirs.disk.bytes_read() - before;
             self.reads.needed_bytes = READ_OVERHEAD_BYTES;
+            // The storage thread shares the disk with the threads that read for learners, and does
+            // not wait until they have finished.
+            read_us_max = self.reads.pending_bytes * self.reads.us_per_byte;
         } else if !results
             .iter()
             .all(|result| is_durable(result) || is_read(result))
@@ -148,7 +152,7 @@ impl Process {
             self.reads.pending_bytes = 0;
         }
 
-        let read_us = self.reads.take_duration_us(now_us);
+        let read_us = self.reads.take_duration_us(now_us).min(read_us_max);
         if read_us == 0 {
             return Ok((results, 0));
         }
