@@ -86,7 +86,7 @@ fn revert_to_durable_state(
         .filter(|name| !state.durable_names.contains_key(*name))
     {
         let path = state.root.join(name);
-        let report = if is_sync_marker(name) {
+        let report = if is_never_fsynced(name) {
             &mut unreported
         } else {
             &mut report
@@ -108,7 +108,7 @@ fn revert_to_durable_state(
             continue;
         };
         let path = state.root.join(name);
-        let report = if is_sync_marker(name) {
+        let report = if is_never_fsynced(name) {
             &mut unreported
         } else {
             &mut report
@@ -125,11 +125,11 @@ fn revert_to_durable_state(
     Ok(report)
 }
 
-/// Returns true for a `synced.X` file. zkd never fsyncs these, so their loss is not worth
-/// reporting.
-fn is_sync_marker(name: &Path) -> bool {
-    let name = name.file_name().unwrap_or_default();
-    name.as_encoded_bytes().starts_with(b"synced.")
+/// Returns true for a `synced.X` file, and for the files in a directory `discarded.auto.N`. zkd
+/// never fsyncs these, so their loss is not worth reporting.
+fn is_never_fsynced(name: &Path) -> bool {
+    let mut parts = name.iter().map(|part| part.as_encoded_bytes());
+    parts.any(|part| part.starts_with(b"synced.") || part.starts_with(b"discarded.auto."))
 }
 
 fn base_name(name: &Path) -> String {
@@ -353,6 +353,14 @@ mod tests {
         assert_eq!(disk.contents("log.1"), durable);
         assert_eq!(fs::metadata(disk.path("log.1")).unwrap().len(), 1 << 20);
         assert_eq!(report.to_string(), "2 un-synced records dropped");
+        assert_eq!(disk.cut(false, 1).to_string(), "no un-synced data to drop");
+    }
+
+    #[test]
+    fn records_that_a_server_has_discarded_are_not_reported_as_lost() {
+        let mut disk = TestDisk::new();
+        fs::create_dir(disk.path("discarded.auto.1")).unwrap();
+        disk.write("discarded.auto.1/log.2", 16, &record(b"two"));
         assert_eq!(disk.cut(false, 1).to_string(), "no un-synced data to drop");
     }
 
