@@ -21,6 +21,15 @@ groups:
         annotations:
           summary: >-
             {{ $labels.instance }} is not serving clients
+      # A restart does not end this wait, unlike most other outages.
+      - alert: ZkdWaitingForVoters
+        expr: zkd_waiting_for_voters == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            {{ $labels.instance }} waits for voters that may have acknowledged writes; run zkd status there
       # The delay gives a member time to copy its leader's data.
       - alert: ZkdDataNotOk
         expr: zkd_data_state{state!="ok"} == 1

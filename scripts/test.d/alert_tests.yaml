@@ -39,6 +39,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: zkd_waiting_for_voters{instance="bad"}
+        values: 1x30
+      - series: zkd_waiting_for_voters{instance="good"}
+        values: 0x19 1 0x10
+    alert_rule_test:
+      - alertname: ZkdWaitingForVoters
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: "critical", instance: "bad"}
+            exp_annotations:
+              summary: "bad waits for voters that may have acknowledged writes; run zkd status there"
+
+  - interval: 1m
+    input_series:
       - series: zkd_data_state{instance="bad",state="conflict",reason="other-history"}
         values: 1x30
       - series: zkd_data_state{instance="good",state="ok"}

@@ -5,7 +5,7 @@ use nix::sys::stat::{Mode, SFlag, fchmod, fstat, umask};
 use zkd::error::ExitStatus;
 
 use crate::command::{
-    backup, check, data, du, end_session, history, init, kerberos, manual, purge, restore,
+    backup, check, data, du, end_session, history, init, kerberos, manual, purge, recover, restore,
     script_settings, serve, shell, snapshot, status, step_down, top, tree, txnlog,
 };
 
@@ -72,6 +72,8 @@ pub(crate) enum Command {
     EndSession(end_session::EndSessionArgs),
     /// Transfer leadership from the server on this host to another server.
     StepDown(step_down::StepDownArgs),
+    /// Let the server on this host lead without voters whose data is lost for good.
+    Recover(recover::RecoverArgs),
     /// Read and change znodes with zkCli's commands, interactively or from a script.
     Cli(shell::ShellArgs),
     /// Create the data directories and the myid file of a new server.
@@ -148,6 +150,7 @@ impl Command {
             Self::Top(args) => top::run(args),
             Self::EndSession(args) => end_session::run(args),
             Self::StepDown(args) => step_down::run(args),
+            Self::Recover(args) => recover::run(args),
             Self::Cli(args) => shell::run(args),
             Self::Data(args) => data::run(args),
             Self::Init(args) => init::run(args),

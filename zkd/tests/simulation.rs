@@ -16,7 +16,7 @@ use zkd_sim::{Coverage, Mutation, Outcome, Plan, Violation, World};
 const DEFAULT_SEEDS: std::ops::Range<u64> = 0..200;
 /// Situations that need an operator action and a fault at the same time. They must occur once in
 /// 1,000 seeds, and all others once in 50.
-const RARE_SITUATIONS: [&str; 11] = [
+const RARE_SITUATIONS: [&str; 14] = [
     "fenced_servers",
     "emptied_quorums",
     "stale_starts",
@@ -25,6 +25,9 @@ const RARE_SITUATIONS: [&str; 11] = [
     "late_copies",
     "lossy_wipes",
     "rollbacks",
+    "moves",
+    "migrations",
+    "recoveries",
     "kept_commits",
     "oversized_requests",
     "stale_configurations",

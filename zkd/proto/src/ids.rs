@@ -5,11 +5,15 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
 /// The number of a leader's term, and the high 32 bits of every zxid that it proposes.
 ///
 /// Stored as `i64` because Apache writes it as a decimal `long` in `acceptedEpoch` and
 /// `currentEpoch`. On the wire it has 32 bits. `-1` means no epoch yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
 pub struct Epoch(pub i64);
 
 impl Epoch {
@@ -30,7 +34,7 @@ impl fmt::Display for Epoch {
 }
 
 /// A ZooKeeper transaction id: `epoch << 32 | counter`, ordered as a signed 64-bit number.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Zxid(pub i64);
 
 impl Zxid {
@@ -111,7 +115,7 @@ impl fmt::Debug for Zxid {
 }
 
 /// A server's id (`myid`). Elections compare it as a signed 64-bit number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ServerId(pub i64);
 
 impl ServerId {

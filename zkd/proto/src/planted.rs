@@ -112,6 +112,10 @@ bugs! {
     IndexIgnored = "index-ignored",
     /// A candidate continues with any quorum, even if its voters were emptied or restored.
     RosterIgnored = "roster-ignored",
+    /// A quorum without any roster counts as a new ensemble, even if its candidate has data.
+    DataLooksNew = "data-looks-new",
+    /// A leader that the operator has chosen takes the next epoch, which a missing voter may have.
+    RecoveryReusesEpoch = "recovery-reuses-epoch",
     /// A leader synchronizes a learner that has a committed transaction which the leader lacks.
     CommittedDiscarded = "committed-discarded",
 }

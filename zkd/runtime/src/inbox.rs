@@ -13,6 +13,7 @@ use zkd_replication::peer::{
     Input, PacketBatch, PacketSource, RestoreState, TransferError, UnsupportedByLeader,
 };
 use zkd_replication::storage::{RecoveredData, StorageError};
+use zkd_state::data_state::RecoverError;
 use zkd_state::pipeline::DriverSubmission;
 use zkd_state::quorum::{ReconfigError, View};
 
@@ -50,6 +51,8 @@ pub(crate) enum DriverInput {
     EndSession(SessionId, oneshot::Sender<Result<(), UnsupportedByLeader>>),
     /// An operator transfers the leadership to this server, with a timeout in ms.
     Transfer(ServerId, u32, oneshot::Sender<Result<(), TransferError>>),
+    /// An operator lets this server lead without the voters that it waits for.
+    Recover(oneshot::Sender<Result<Zxid, RecoverError>>),
     /// The quorum port was bound to a new address.
     QuorumPort(ReservedPort),
     /// A disk operation failed.
@@ -200,6 +203,13 @@ impl DriverSender {
         self.0
             .send(DriverInput::Transfer(target, timeout_ms, reply))
             .ok()?;
+        response.await.ok()
+    }
+
+    /// Ends a wait for voters. Returns `None` if the driver has stopped.
+    pub(crate) async fn recover(&self) -> Option<Result<Zxid, RecoverError>> {
+        let (reply, response) = oneshot::channel();
+        self.0.send(DriverInput::Recover(reply)).ok()?;
         response.await.ok()
     }
 

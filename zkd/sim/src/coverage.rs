@@ -127,6 +127,12 @@ coverage! {
     short_lists,
     /// Voters whose volume returned to an earlier state.
     rollbacks,
+    /// Ensembles whose files were copied to new hosts.
+    moves,
+    /// Ensembles that started from only the files that Apache ZooKeeper writes.
+    migrations,
+    /// Waits for voters that `zkd recover` ended.
+    recoveries,
     /// Servers that reported a conflict instead of discarding a committed transaction.
     kept_commits,
     /// Servers that were restarted with new settings.

@@ -11,6 +11,7 @@ use zkd_proto::event::ServerState;
 use zkd_proto::ids::ServerId;
 use zkd_replication::election::{self, Notification};
 use zkd_replication::peer::Input;
+use zkd_state::data_state::Contact;
 
 use crate::network::Network;
 use crate::world::{Event, World};
@@ -137,7 +138,7 @@ impl World {
             self.schedule(REDIAL_DELAY_US, Event::ElectionDial(attempt));
         } else if !responds || !self.is_up(to) {
             self.election_ports.entry(from, to).is_dialing = false;
-            self.step_election(from, election::Input::Unreachable(to));
+            self.report_unreachable(from, to);
             let entry = self.election_ports.entry(from, to);
             if !responds && entry.is_looking && entry.next.is_some() {
                 self.dial_election(from, to);
@@ -289,7 +290,7 @@ impl World {
         self.election_ports.entry(at, peer).conn = None;
         // A message that was still held on this connection is lost.
         self.network.drop_held(at, peer);
-        self.step_election(at, election::Input::Unreachable(peer));
+        self.report_unreachable(at, peer);
 
         if timed_out {
             self.redial_and_resend(at, peer);
@@ -355,6 +356,13 @@ impl World {
                 self.schedule(delay, Event::election_lost(at, id, conn, false));
             }
         }
+    }
+
+    fn report_unreachable(&mut self, at: ServerId, peer: ServerId) {
+        if let Some(process) = &self.server(at).process {
+            (process.zk.data_status().members()).record(peer, Contact::Refused);
+        }
+        self.step_election(at, election::Input::Unreachable(peer));
     }
 
     fn step_election(&mut self, at: ServerId, input: election::Input) {

@@ -102,7 +102,7 @@ impl World {
     pub(crate) fn check_liveness(&mut self) {
         self.schedule(CHECK_INTERVAL_US, Event::CheckLiveness);
         self.discard_data_with_lost_writes();
-        self.keep_data_if_no_witness_is_left();
+        self.recover_if_no_witness_is_left();
         self.check_no_needless_conflict();
         if self.profile.is_standalone {
             return;

@@ -11,7 +11,7 @@ use zkd_proto::time::Instant;
 use zkd_replication::database::{
     DataDirs, Database, IdentityFiles, StartError, StartSettings, Upkeep,
 };
-use zkd_replication::identity::{IdentityExchange, SharedIdentity};
+use zkd_replication::identity::{IdentityExchange, SharedIdentity, TreeSource};
 use zkd_replication::peer::dispatch::BatchesAwaitingFsync;
 use zkd_replication::peer::{LinkDecoder, PeerConfig, QuorumPeer, RecoveredState};
 use zkd_replication::storage::faulty_disk::FaultyDisk;
@@ -99,8 +99,8 @@ pub(crate) struct SimServer {
     pub(crate) diverged_epoch: Epoch,
     /// Whether the database was removed and has not yet been replaced.
     pub(crate) lost_its_data: bool,
-    /// True once the operator has run `zkd data keep` because no witness was left.
-    pub(crate) has_kept_data: bool,
+    /// The operator does not repeat `zkd recover` before this time.
+    pub(crate) recovering_until_us: u64,
     /// Whether a lost log volume was reported, and the `identity` files do not record the new one yet.
     pub(crate) has_unrecorded_log_volume: bool,
     /// The disk is slower than usual until this time.
@@ -251,7 +251,7 @@ impl SimServer {
             has_diverged: false,
             diverged_epoch: Epoch(0),
             lost_its_data: false,
-            has_kept_data: false,
+            recovering_until_us: 0,
             has_unrecorded_log_volume: false,
             slow_until_us: 0,
             disk_busy_since_us: None,
@@ -414,6 +414,7 @@ impl Process {
     ) -> Self {
         let identity = IdentityExchange::new(SharedIdentity {
             status: Arc::clone(zk.data_status()),
+            tree: TreeSource(Some(Arc::clone(&zk))),
             ..SharedIdentity::default()
         });
         Self {

@@ -24,6 +24,7 @@ pub(crate) mod out_of_memory;
 mod path_walk;
 mod progress;
 pub(crate) mod purge;
+pub(crate) mod recover;
 mod replaced_data;
 pub(crate) mod restore;
 pub(crate) mod script_settings;

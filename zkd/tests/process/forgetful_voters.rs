@@ -1,10 +1,11 @@
 //! Voters that have lost their disk or lines of their member list.
 
 use std::fs;
+use std::process::Command;
 
 use crate::data_state::{status, zkd};
 use crate::harness::{CLIENT_PORT, Ensemble, Node};
-use crate::identity::{await_id, stop};
+use crate::identity::{await_id, copy, stop};
 use crate::membership_safety::{create, has, start};
 
 const WAITING: &str = "waiting for voters that may have acknowledged writes";
@@ -31,7 +32,16 @@ fn a_lagging_and_an_empty_voter_wait_for_the_one_with_the_write() {
         node.await_log(WAITING);
         let message = status(node)["waiting_message"].to_string();
         assert!(message.contains("no vote from server 3"), "{message}");
-        assert!(message.contains("zkd data keep"), "{message}");
+        let text = zkd(node, "status", 1);
+        for part in [
+            "server 2: ",
+            "empty",
+            "server 3: unreachable",
+            "`zkd recover` on server 1",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+        assert!(!node.four_letter("dsta").contains("0x"));
     }
 
     nodes[2].start();
@@ -39,6 +49,73 @@ fn a_lagging_and_an_empty_voter_wait_for_the_one_with_the_write() {
         node.await_serving();
         assert!(has(node, "/late"));
         assert!(status(node)["waiting_message"].is_null());
+    }
+}
+
+#[test]
+fn moved_files_wait_too_until_they_are_kept() {
+    let mut nodes = lagging_empty_and_intact();
+    let moved = nodes[0].dir.path().join("moved");
+    copy(&nodes[0].data_dir(), &moved);
+    copy(&moved, &nodes[0].data_dir());
+    nodes[..2].iter_mut().for_each(Node::spawn);
+    nodes[0].await_log(WAITING);
+
+    nodes[0].stop();
+    zkd(&nodes[0], "data keep", 0);
+    nodes[0].start();
+    assert!(has(&nodes[0], "/early"));
+}
+
+#[test]
+fn recover_acts_only_on_the_candidate_of_a_waiting_quorum() {
+    let mut nodes = lagging_empty_and_intact();
+    assert!(zkd(&nodes[0], "recover", 4).contains("Start the server"));
+    nodes[0].spawn();
+    nodes[0].await_log("too few voters respond");
+    assert!(zkd(&nodes[0], "recover", 1).contains("too few voters respond"));
+
+    nodes[1].spawn();
+    nodes[1].await_log(WAITING);
+    assert!(zkd(&nodes[1], "recover", 1).contains("server 1 is the candidate"));
+    assert!(zkd(&nodes[0], "recover", 0).contains("server 1 leads now"));
+    assert!(zkd(&nodes[0], "recover", 1).contains("already serves"));
+    create(&nodes[0], "/recovered");
+
+    // The missing voter has a later epoch than the two had, and returns to a full election.
+    stop(&mut nodes[..2]);
+    nodes[2].spawn();
+    start(&mut nodes[..2]);
+    nodes[2].await_log("staying out of the ensemble");
+    assert!(has(&nodes[0], "/recovered") && !has(&nodes[0], "/late"));
+}
+
+#[test]
+fn a_voter_that_returns_around_recover_keeps_its_write() {
+    for is_first in [true, false] {
+        let mut nodes = lagging_empty_and_intact();
+        nodes[..2].iter_mut().for_each(Node::spawn);
+        nodes[0].await_log(WAITING);
+
+        nodes[2].spawn();
+        if is_first {
+            nodes[2].await_serving();
+        }
+        let output = Command::new(env!("CARGO_BIN_EXE_zkd"))
+            .arg("recover")
+            .arg(nodes[0].config_file())
+            .output();
+        let has_given_up = String::from_utf8(output.unwrap().stdout)
+            .unwrap()
+            .contains("server 1 leads now");
+
+        nodes[0].await_serving();
+        assert!(!(is_first && has_given_up));
+        assert_eq!(has(&nodes[0], "/late"), !has_given_up);
+        if has_given_up {
+            nodes[2].await_log("staying out of the ensemble");
+            assert!(zkd(&nodes[2], "history /late --from", 0).contains("/late"));
+        }
     }
 }
 

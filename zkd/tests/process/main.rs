@@ -32,6 +32,7 @@ mod memory;
 mod network_addresses;
 mod operator_log;
 mod operator_status;
+mod outages;
 mod quorum_auth;
 mod restore;
 mod security_settings;

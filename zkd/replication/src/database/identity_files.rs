@@ -61,6 +61,13 @@ pub struct IdentityRecord {
     /// The quorum rule under which `server` last served.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roster: Option<Roster>,
+    /// The last zxid of a history that `zkd data keep` has accepted as it is, until it is served.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_at: Option<Zxid>,
+    /// True if the server had rejected another ensemble, and did not serve. Only the tools report
+    /// this; a starting server compares the ids again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_met_other_ensemble: bool,
 }
 
 impl IdentityRecord {
@@ -159,6 +166,8 @@ impl IdentityFiles {
             // An operator who copies the data to other servers has chosen it.
             conflict_at: stored.conflict_at.filter(|_| stored.server == server),
             stopped_at: None,
+            kept_at: inner.kept_at.filter(|_| inner.server == server),
+            has_met_other_ensemble: false,
             // The copy in `dataDir` may describe a database that was removed by hand.
             restore: inner.restore.clone(),
             roster: (stored.roster.clone()).filter(|_| server.is_none() || stored.server == server),
@@ -303,6 +312,16 @@ impl IdentityFiles {
         findings.into_iter().filter_map(located).collect()
     }
 
+    /// Returns the conflict with another ensemble that the server had when it last ran.
+    pub fn last_met_ensemble(&self) -> Option<(DataReason, String)> {
+        let details = "when this server last ran, a server in its member list belonged to another \
+                       ensemble";
+        let is_same_member =
+            self.record.server.is_some() && self.inner.server == self.record.server;
+        (self.inner.has_met_other_ensemble && is_same_member)
+            .then(|| (DataReason::OtherEnsemble, details.to_owned()))
+    }
+
     fn find_mixed_ids(&self) -> Option<String> {
         let own = self.record.ensemble.as_ref();
         // A standalone server's `dataDir` stands for no second history.
@@ -409,7 +428,9 @@ impl IdentityFiles {
         record.roster = facts.roster;
         record.left_ensemble.take_if(|_| record.ensemble.is_some());
         record.standalone_since.take_if(|_| facts.was_synchronized);
+        record.kept_at.take_if(|_| facts.was_synchronized);
         record.conflict_at = facts.conflict_zxid.map(|zxid| zxid.0);
+        record.has_met_other_ensemble = facts.has_met_other_ensemble;
         if let Some(zxid) = facts.stopped_at {
             record.stopped_at = Some(zxid.0);
             record.spare_file_ids = spare_log::file_ids(&dirs.disk);

@@ -180,6 +180,7 @@ impl<D: Disk> Database<D> {
                 .map(|origin| Zxid(origin.zxid)),
             has_apache_data: past.has_apache_data && is_member,
             committed: past.committed.filter(|_| is_member),
+            kept_at: files.record.kept_at,
             trusts_damaged: settings.trusts_damaged,
         };
         let mut database = Self {
@@ -194,6 +195,10 @@ impl<D: Disk> Database<D> {
         database.track_standalone_operation(is_member, stored_epoch);
         if is_member {
             database.protect_writes()?;
+            // No other voter can have a later version of a standalone server's writes.
+            if database.files.record.standalone_since.is_some() {
+                database.voter.kept_at = Some(database.recovered.last_zxid);
+            }
         }
         if database.report.reason == DataReason::Intact {
             database.files.keep_clean_stop(database.recovered.last_zxid);
@@ -274,7 +279,7 @@ impl<D: Disk> Database<D> {
         let report = &self.report;
         match report.reason {
             DataReason::Intact => log::info!("{report}"),
-            // A joining pod has no database, and needs no advice.
+            // A joining pod has no database.
             DataReason::NoDatabase if self.files.record.stateful_set.is_some() => {
                 log::info!("{}", report.finding())
             }
@@ -282,6 +287,8 @@ impl<D: Disk> Database<D> {
         }
         let mut facts = status.facts();
         (facts.reason, facts.ensemble_id) = (report.reason, report.ensemble_id.clone());
+        facts.start_report = report.clone();
+        facts.is_pod = self.files.record.stateful_set.is_some();
         facts.roster = self.voter.roster.clone();
     }
 }
@@ -411,7 +418,8 @@ pub fn inspect<D: Disk>(
 ) -> Result<DataReport, StorageError> {
     let mut files = IdentityFiles::read(dirs, settings);
     let source = files.with_spare_log(source);
-    let data = salvage::read(&source, &settings.storage, ReadMode::LogsOnly)?;
+    let mut data = salvage::read(&source, &settings.storage, ReadMode::LogsOnly)?;
+    data.findings.extend(files.last_met_ensemble());
     files.keep_roster_if(data.has_own_floor);
     let mut report = assess(dirs, settings, &files, data.last_zxid, data.findings, false);
     report.is_fatal &= !(settings.trusts_damaged && data.has_corrupt_record);

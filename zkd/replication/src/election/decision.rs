@@ -91,7 +91,6 @@ impl Election {
     /// was skipped or cut short.
     pub(super) fn decide(&mut self, vote: Vote, early: bool) {
         assert_eq!(self.phase, ElectionPhase::Looking, "one decision a round");
-        self.missing_at_decision = self.missing_witnesses();
         self.phase = ElectionPhase::Decided;
         self.restrictions.refuses_established_leader = false;
         self.restrictions.avoided_leader = None;

@@ -66,28 +66,18 @@ impl Election {
         others.map(|(&sid, _)| sid)
     }
 
-    /// Returns a warning with the remedy if the election is blocked because the server with the
-    /// newest history has diverged.
-    pub(super) fn divergence_warning(&self) -> Option<String> {
-        let peers = self.peers.keys();
-        let votes = peers.filter_map(|&sid| self.looking_vote_of(sid));
-        let diverged = votes.chain([self.proposal]).find(Vote::is_diverged)?.leader;
-        let unconfirmed = self.unconfirmed_voters();
-        let silent = unconfirmed.filter(|&sid| sid != diverged && self.last_of(sid).is_none());
-        let silent: Vec<String> = silent.map(|sid| sid.to_string()).collect();
-        let advice = if silent.is_empty() {
-            "The other servers lack its last transactions. If no server has an intact copy"
-                .to_owned()
-        } else {
-            let silent = silent.join(", ");
-            format!(
-                "Start the servers that may have an intact copy ({silent}). If that is impossible"
-            )
-        };
-        Some(format!(
-            "no leader can be elected: server {diverged} has the newest transactions, but its data \
-             tree failed the digest check. {advice}, stop server {diverged} and run `zkd data keep` \
-             there"
-        ))
+    /// Returns the diverged server that keeps the election from succeeding, if there is one.
+    pub(super) fn blocking_diverged_server(&self) -> Option<ServerId> {
+        if self.proposal.is_diverged() {
+            return self
+                .unconfirmed_voters()
+                .next()
+                .map(|_| self.proposal.leader);
+        }
+        let mut votes = self
+            .peers
+            .keys()
+            .filter_map(|&sid| self.looking_vote_of(sid));
+        votes.find(Vote::is_diverged).map(|vote| vote.leader)
     }
 }

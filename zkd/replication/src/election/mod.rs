@@ -54,19 +54,17 @@ use std::sync::Arc;
 use zkd_proto::event::{PeerEvent, ServerState};
 use zkd_proto::ids::{Epoch, ServerId, Zxid};
 use zkd_proto::time::{Instant, TimerTable};
-use zkd_state::quorum::{CoverageRule, MissingWitnesses, QuorumVerifier, VoterFlags};
+use zkd_state::quorum::{CoverageRule, QuorumVerifier, VoterFlags};
 
 use self::ballot::{Ballot, Ballots};
 use self::notification::VoteKind;
 pub use self::notification::{Notification, Vote};
 use self::restrictions::Restrictions;
 pub(crate) use self::suspicion::LeaderSilence;
-use self::timing::{
-    BACKOFF_WARN_THRESHOLD_MS, NON_VOTER_REPLY_GAP_MIN_MS, PRE_LOOKING_VOTE_AGE_MAX_MS,
-};
 pub(crate) use self::timing::{
     FINALIZE_WAIT_MS, NOTIFICATION_INTERVAL_MAX_MS, NOTIFICATION_INTERVAL_MIN_MS,
 };
+use self::timing::{NON_VOTER_REPLY_GAP_MIN_MS, PRE_LOOKING_VOTE_AGE_MAX_MS};
 
 /// Maximum number of non-voters that are remembered and sent the election's result. Further
 /// non-voters get only direct replies.
@@ -148,8 +146,6 @@ pub struct ElectionReady {
     pub decided: Option<(ServerState, Vote)>,
     /// Events for the server log, the metrics and the event feed.
     pub events: Vec<PeerEvent>,
-    /// Warnings for the server log.
-    pub warnings: Vec<String>,
     /// Notifications of voters that arrived while this server was not LOOKING.
     pub observed: Vec<(ServerId, Notification)>,
 }
@@ -252,8 +248,6 @@ pub struct Election {
     interval_ms: u64,
     restrictions: Restrictions,
     coverage_rule: CoverageRule,
-    /// The witnesses that the winner of the last round lacked, as far as this server could see.
-    missing_at_decision: Option<MissingWitnesses>,
     /// See [`Self::stand_back`].
     next_stand_back_ms: Option<u64>,
     /// True if this server's disk was keeping up when the election started.
@@ -297,7 +291,6 @@ impl Election {
             interval_ms: 0,
             restrictions: Restrictions::default(),
             coverage_rule: CoverageRule::default(),
-            missing_at_decision: None,
             next_stand_back_ms: None,
             has_fast_disk: false,
             next_voters: BTreeSet::new(),
@@ -680,10 +673,6 @@ impl Election {
     /// Resends this server's vote in case it was lost, with exponential back-off.
     fn on_resend(&mut self, now: Instant) {
         self.notify_all();
-        if self.interval_ms >= BACKOFF_WARN_THRESHOLD_MS {
-            self.ready.warnings.extend(self.divergence_warning());
-            self.ready.warnings.extend(self.missing_data_warning());
-        }
         // Voters do not broadcast to observers, so an observer keeps polling at the initial
         // interval.
         if self.config.verifier.is_voter(self.config.my_id) {

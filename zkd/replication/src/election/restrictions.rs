@@ -88,15 +88,6 @@ impl Election {
         voters.find(|sid| is_empty && self.peers.contains_key(sid))
     }
 
-    /// Returns the log message for [`Self::missing_voter_with_data`].
-    pub(super) fn missing_data_warning(&self) -> Option<String> {
-        let sid = self.missing_voter_with_data()?;
-        Some(format!(
-            "waiting for server {sid}: it has data, and the servers that are voting have none. Start server \
-             {sid}; if its data is lost, restart the empty servers"
-        ))
-    }
-
     /// Returns true if no restriction keeps this server from joining the established `leader`.
     pub(super) fn may_join(&self, leader: ServerId) -> bool {
         let restrictions = &self.restrictions;

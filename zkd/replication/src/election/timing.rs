@@ -35,9 +35,6 @@ pub(super) const PRE_LOOKING_VOTE_AGE_MAX_MS: u64 = 1_000;
 /// Minimum time in ms between identical replies to one non-voter. Without it, two servers whose
 /// configurations exclude each other would exchange replies forever.
 pub(super) const NON_VOTER_REPLY_GAP_MIN_MS: u64 = 20;
-/// Once the notification interval has grown to this many ms, each resend also logs why the election
-/// is blocked.
-pub(super) const BACKOFF_WARN_THRESHOLD_MS: u64 = 1_000;
 /// Minimum time in ms between two attempts to join a leader by
 /// [`super::Election::would_complete_leader_quorum`].
 pub(super) const REJOIN_DELAY_MS: u64 = 500;

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use zkd_proto::event::ServerState;
 use zkd_proto::ids::{Epoch, ServerId};
+use zkd_state::quorum::View;
 
 use super::ballot::{Ballot, beats};
 use super::timing::REJOIN_DELAY_MS;
@@ -129,18 +130,27 @@ impl Election {
         })
     }
 
-    /// Returns true if the voter has sent a LOOKING notification since the decision, for another
-    /// candidate or round, or is itself a leader that this server could join.
+    /// Returns true if the voter will not connect to this leader, but would take part in another
+    /// election. It has voted for another candidate or round since the decision, has a member list
+    /// without this server, or is itself a leader that this server could join.
     pub(crate) fn is_waiting_elsewhere(&self, sid: ServerId) -> bool {
-        self.last_of(sid).is_some_and(|last| {
-            let vote = last.notification.vote;
-            last.notification.state == ServerState::Leading
-                || last.is_looking()
-                    && last.arrived_after_decision
-                    && !vote.is_abstention()
-                    && (vote.leader, vote.election_epoch)
-                        != (self.winning_vote.leader, self.winning_vote.election_epoch)
-        })
+        let Some(last) = self.last_of(sid) else {
+            return false;
+        };
+        let (vote, mine) = (last.notification.vote, self.winning_vote);
+        let has_moved_on = last.is_looking()
+            && last.arrived_after_decision
+            && (vote.leader, vote.election_epoch) != (mine.leader, mine.election_epoch);
+
+        // Such a voter only replies to this server, so its last state may be outdated.
+        let list = last.notification.config.as_deref();
+        let list = list.and_then(|text| View::parse(text).ok());
+        let lacks_this_server = list.is_some_and(|list| {
+            list.is_participant(sid) && !list.is_participant(self.config.my_id)
+        });
+
+        last.notification.state == ServerState::Leading
+            || (has_moved_on || lacks_this_server) && !vote.is_abstention()
     }
 
     /// Returns true if the voter has sent a notification since the last election started.

@@ -3,10 +3,12 @@
 //! Read-only mode can then start, and a voter that returns with a better history wins at once. Zab
 //! repeats the check, because only there is it safe.
 
-use zkd_state::quorum::{Coverage, CoverageRule, MissingWitnesses, Responses, VoterFlags};
+use zkd_state::data_state::ElectionWait;
+use zkd_state::quorum::{Coverage, CoverageRule, Responses, VoterFlags};
 
 use super::ballot::Ballot;
-use super::{Election, ElectionPhase, Notification};
+use super::notification::VoteKind;
+use super::{Election, Notification};
 
 /// Bit of [`Notification::version`]: the sender is blank.
 const BLANK_BIT: i32 = 1 << 18;
@@ -34,16 +36,21 @@ impl Election {
         self.coverage_rule = rule;
     }
 
-    /// Returns the voters that the candidate of a quorum waits for. Only the candidate acts on this.
-    /// Its voters judge by their own rosters, in order to explain the wait too.
-    pub(crate) fn missing_witnesses(&self) -> Option<MissingWitnesses> {
-        if self.phase == ElectionPhase::Decided {
-            return self.missing_at_decision.clone();
+    /// Returns what a LOOKING server waits for, other than a quorum. Only the candidate knows which
+    /// witnesses it lacks.
+    pub(crate) fn wait(&self) -> Option<ElectionWait> {
+        if let Some(sid) = self.blocking_diverged_server() {
+            return Some(ElectionWait::IntactCopy(sid));
+        }
+        if let Some(sid) = self.missing_voter_with_data() {
+            return Some(ElectionWait::VoterWithData(sid));
         }
 
         let candidate = Ballot::looking(self.proposal);
-        let has_quorum = self.received.has_quorum(&self.config.verifier, &candidate);
-        has_quorum.then(|| self.coverage().into_missing())?
+        let is_elected = self.proposal.leader == self.config.my_id
+            && self.received.has_quorum(&self.config.verifier, &candidate);
+        let missing = is_elected.then(|| self.coverage().into_missing())?;
+        missing.map(ElectionWait::Witnesses)
     }
 
     /// Returns true if the voters that have responded would let this server lead.
@@ -56,7 +63,10 @@ impl Election {
     fn coverage(&self) -> Coverage {
         let my_id = self.config.my_id;
         let flags_of = |sid| {
-            let flags = self.peers.get(&sid)?.flags;
+            let peer = self.peers.get(&sid)?;
+            let mut flags = peer.flags;
+            // An Apache ZooKeeper server shows that it is blank only by its own vote.
+            flags.is_blank |= !flags.has_roster && peer.fitness == Some(VoteKind::Empty);
             if self
                 .looking_vote_of(sid)
                 .is_some_and(|vote| vote.is_abstention())

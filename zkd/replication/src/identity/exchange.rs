@@ -133,7 +133,7 @@ impl IdentityExchange {
             );
             self.own
                 .status
-                .record_other_ensemble(own.describe_restore_mismatch(&theirs));
+                .record_other_ensemble(None, own.describe_restore_mismatch(&theirs));
             self.actions.push(IdentityAction::Close(link));
             return false;
         }

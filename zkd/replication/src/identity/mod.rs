@@ -7,6 +7,7 @@
 //! if one has left the other's ensemble.
 
 mod exchange;
+mod summary;
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,9 +15,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::log;
-use zkd_state::data_state::{DataStatus, RESTORE_MISMATCH_ADVICE, are_different_ids};
+use zkd_state::data_state::{Contact, DataStatus, are_different_ids};
 
 pub use self::exchange::{IdentityAction, IdentityExchange};
+pub use self::summary::TreeSource;
 
 /// The last bytes of a message with a trailer. Invalid as UTF-8, so no member list ends with them.
 const MAGIC: &[u8] = b"\xffzkd-id\xff";
@@ -52,6 +54,10 @@ struct Identity {
     /// The restore that wrote the id. It only explains a rejection, and never causes one.
     #[serde(skip_serializing_if = "Option::is_none")]
     restore: Option<RestoreOrigin>,
+    /// In a vote, the sender's `MemberSummary`. It is no part of the identity, and is parsed
+    /// separately, so that one of a later release cannot invalidate the trailer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    summary: Option<serde_json::Value>,
 }
 
 impl Identity {
@@ -139,6 +145,8 @@ pub struct SharedIdentity {
     pub left: Option<String>,
     /// The last restore of this server's data.
     pub restore: Option<RestoreOrigin>,
+    /// Has the current size of a serving server's data.
+    pub tree: TreeSource,
 }
 
 impl SharedIdentity {
@@ -151,16 +159,26 @@ impl SharedIdentity {
             left: self.left.clone(),
             restore: (self.restore.clone())
                 .filter(|it| Some(&it.ensemble) == facts.ensemble_id.as_ref()),
+            summary: None,
         }
     }
 
-    /// Returns the payload of an election frame with this server's identity added, if there is one.
-    pub fn sign_payload(&self, payload: &[u8]) -> Option<Vec<u8>> {
-        let own = Some(self.get()).filter(|own| !own.is_empty())?;
-        Some(own.append_to(payload))
+    /// Returns true if this server announces something for which another server could reject it.
+    pub fn has_identity(&self) -> bool {
+        !self.get().is_empty()
     }
 
-    /// Returns an election frame with this server's identity added, if there is one.
+    /// Returns the payload of an election frame with this server's identity and summary added, if
+    /// it has either.
+    pub fn sign_payload(&self, payload: &[u8]) -> Option<Vec<u8>> {
+        let own = Identity {
+            summary: self.own_summary(),
+            ..self.get()
+        };
+        (!own.is_empty()).then(|| own.append_to(payload))
+    }
+
+    /// Like [`Self::sign_payload`], for a whole frame.
     pub fn sign_frame(&self, frame: &[u8]) -> Option<Vec<u8>> {
         let payload = self.sign_payload(frame.get(4..).unwrap_or_default())?;
         let length = i32::try_from(payload.len()).ok()?;
@@ -178,16 +196,16 @@ impl SharedIdentity {
     }
 
     /// Returns true, and logs it, if the payload of an election frame is from another ensemble.
-    /// Otherwise records whether the sender has an id.
+    /// Records what the frame shows about its sender.
     pub fn rejects_frame(&self, payload: &[u8], sid: ServerId, peer: impl fmt::Display) -> bool {
-        let Some((message, theirs)) = Identity::split_from(payload) else {
-            self.status.record_id_presence(sid, false);
-            return false;
-        };
+        let (message, mut theirs) =
+            Identity::split_from(payload).unwrap_or((payload, Identity::default()));
+        let summary = self.read_summary(sid, theirs.summary.take(), message);
 
         let own = self.get();
         if !own.conflicts_with(&theirs) {
             (self.status).record_id_presence(sid, theirs.ensemble.is_some());
+            (self.status.members()).record(sid, Contact::Responding(summary));
             return false;
         }
 
@@ -199,18 +217,17 @@ impl SharedIdentity {
         };
         let mismatch = own.describe_restore_mismatch(&theirs);
         let explanation = match &mismatch {
-            Some(mismatch) => format!(", because {mismatch}. {RESTORE_MISMATCH_ADVICE}"),
-            None => ". Check the addresses and the volumes of both. To discard a server's data \
-                     and let it join, stop it and run `zkd data discard`"
-                .to_owned(),
+            Some(mismatch) => format!(", because {mismatch}"),
+            None => ". Check the addresses and the volumes of both".to_owned(),
         };
         log::warn!(
             %peer,
             "{outcome}: it belongs to another ensemble ({theirs}) than this server \
-             ({own}){explanation}"
+             ({own}){explanation}. Run `zkd status` on the one that does not serve"
         );
 
-        self.status.record_other_ensemble(mismatch);
+        (self.status.members()).record(sid, Contact::OtherEnsemble(summary));
+        self.status.record_other_ensemble(Some(sid), mismatch);
         true
     }
 }
@@ -275,14 +292,18 @@ mod tests {
             ),
             (server("b", "b", &"y".repeat(9000), 1), "different names"),
             (server("b", "b", "x", 2), "backups: up to zxid 0x1 here"),
-            (server("b", "b", "y", 2), "addresses"),
-            (server("c", "b", "y", 1), "addresses"),
+            (server("b", "b", "y", 2), "another ensemble"),
+            (server("c", "b", "y", 1), "another ensemble"),
         ] {
             let (own, vote) = (server("a", "a", "x", 1), other.sign_payload(b"").unwrap());
             assert!(own.rejects_frame(&vote, ServerId(2), ""));
-            let text = own.status.report().to_string();
+            let report = own.status.report();
+            let text = report.finding();
             assert!(text.contains(expected) && text.len() < 1000, "{text}");
-            assert_ne!(text.contains("addresses"), text.contains("--replace"));
+            assert_ne!(
+                text.contains("another ensemble"),
+                report.is_restore_mismatch
+            );
         }
     }
 

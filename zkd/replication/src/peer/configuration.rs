@@ -216,7 +216,7 @@ impl PeerCore {
             return;
         };
         match describe_voting_difference(self.config.view.members(), &theirs) {
-            Some(difference) => warn_of_voting_difference(from, &difference),
+            Some(difference) => log_voting_difference(from, &self.config.view, theirs, &difference),
             None => self.admit_static_list_version(theirs.version),
         }
     }
@@ -241,10 +241,23 @@ impl PeerCore {
     }
 }
 
-fn warn_of_voting_difference(from: ServerId, difference: &str) {
-    log::warn!(
+/// Logs that the list of `from` differs. Lists that differ by one voter, as during a rolling
+/// restart that resizes the ensemble, cannot elect two leaders.
+fn log_voting_difference(from: ServerId, ours: &View, theirs: Membership, difference: &str) {
+    let finding = format!(
         "server {from} has another list of servers than this one: {difference} in the list of \
-         server {from}. Servers that count votes differently can elect two leaders and lose \
+         server {from}"
+    );
+    let may_split = |theirs: &View| {
+        theirs
+            .verifier()
+            .may_have_quorum_apart_from(ours.verifier())
+    };
+    if View::new(theirs).is_ok_and(|theirs| !may_split(&theirs)) {
+        return log::info!("{finding}. Give all servers the same list before the next change");
+    }
+    log::warn!(
+        "{finding}. Servers that count votes differently can elect two leaders and lose \
          acknowledged writes: give all servers the same server, group and weight lines, and \
          restart them"
     );

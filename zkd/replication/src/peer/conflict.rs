@@ -31,10 +31,6 @@ const REJECTIONS_BEFORE_PAUSE: u32 = 8;
 /// The latest `acceptedEpoch` for which a leader starts an election. A later one is probably
 /// corrupt, and exceeding it could use up the ensemble's 31-bit epochs.
 const EPOCH_TO_EXCEED_MAX: Epoch = Epoch(1 << 30);
-/// Replaces [`remedy`] for an observer, which cannot lead and give its data to emptied voters.
-const OBSERVER_REMEDY: &str = "Restart this observer once the voters have their data again. If it has \
-    the only copy, run `zkd backup` here and restore the voters. To keep the quorum's data, stop it \
-    and run `zkd data discard`";
 
 /// The conflicts that keep this server, or another one, out of the ensemble.
 #[derive(Debug, Default)]
@@ -281,8 +277,7 @@ impl PeerCore {
             ),
             None => log::warn!(
                 "keeping server {sid} out: it has accepted epoch {accepted}, but this quorum serves in epoch \
-                 {epoch}. It probably missed a restore or has the data of another ensemble. {}",
-                remedy(sid)
+                 {epoch}. It probably missed a restore or has the data of another ensemble. Run `zkd status` there"
             ),
         }
     }
@@ -371,17 +366,16 @@ impl PeerCore {
             log::warn!(
                 "staying out of the ensemble: server {leader} leads a quorum in epoch {epoch}, but this server's \
                  data is from epoch {} (last zxid {}). It probably missed a restore or has the data of another \
-                 ensemble. It neither votes nor follows. {}",
+                 ensemble. It neither votes nor follows",
                 history.current_epoch,
-                history.last_zxid,
-                remedy(me)
+                history.last_zxid
             );
         } else if conflicts.rejections == REJECTIONS_BEFORE_PAUSE {
             log::warn!(
                 "failed to join server {leader}: it leads in epoch {epoch}, and this server has accepted epoch {}. \
-                 This server can join after the next election. {}",
-                history.accepted_epoch,
-                remedy(me)
+                 This server can join after the next election; start the servers that are down, and read the leader's \
+                 server log",
+                history.accepted_epoch
             );
         }
     }
@@ -406,14 +400,10 @@ impl PeerCore {
         }
 
         self.conflicts.quarantined_at = Some(history.last_zxid);
-        let advice = match self.config.view.is_observer(me) {
-            true => OBSERVER_REMEDY.to_owned(),
-            false => remedy(me),
-        };
         log::warn!(
             "staying out of the ensemble: the leader, server {leader}, lacks writes that this server \
              has acknowledged, for example znodes from standalone operation, or writes that other \
-             servers have lost. {advice}"
+             servers have lost"
         );
     }
 
@@ -453,6 +443,7 @@ impl QuorumPeer {
     /// Publishes the data state if it has changed.
     pub(super) fn track_data_state(&mut self) {
         let is_synchronized = self.zab_phase() == ZabPhase::Broadcast;
+        let role = self.state();
         let core = &mut self.core;
         if core.conflicts.published == Some((core.data_reason(), is_synchronized)) {
             return;
@@ -464,7 +455,9 @@ impl QuorumPeer {
         }
         let reason = core.data_reason();
         core.conflicts.published = Some((reason, is_synchronized));
-        core.server.data_status().update(|facts| {
+        let status = core.server.data_status();
+        status.members().set_role(is_synchronized.then_some(role));
+        status.update(|facts| {
             facts.reason = reason;
             facts.conflict_zxid = core.conflicts.quarantined_at;
             facts.is_synchronized = is_synchronized;
@@ -486,15 +479,6 @@ impl QuorumPeer {
             self.restart_election("the other servers are empty now");
         }
     }
-}
-
-/// Returns the operator's two options for resolving a conflict with server `sid`.
-fn remedy(sid: ServerId) -> String {
-    format!(
-        "To keep the quorum's data, stop server {sid} and run `zkd data discard` there. To keep the \
-         data of server {sid}, do that on all other servers. If server {sid} then waits for them, \
-         stop it and run `zkd data keep` there"
-    )
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ mod learner;
 pub mod lease;
 mod looking;
 mod newcomer;
+mod outage;
 mod output;
 mod quorum_decoder;
 mod received_run;
@@ -379,6 +380,7 @@ struct PeerCore {
     /// Why this server, or another one, is kept out of the ensemble.
     conflicts: Conflicts,
     past: voter_record::VoterPast,
+    outage: outage::OutageState,
     health: health::Health,
     /// The epoch whose leader must send a SNAP, because a DIFF or TRUNC cannot repair this server's
     /// history.
@@ -426,6 +428,7 @@ impl PeerCore {
         config.next_view.take_if(|_| config.prep.reconfig.is_none());
         Self {
             past: voter_record::VoterPast::default(),
+            outage: outage::OutageState::default(),
             health: health::Health::default(),
             config,
             server,
@@ -677,7 +680,7 @@ impl QuorumPeer {
         let failover = self.core.failover.map(|failover| failover.check_at);
         let leases = self.core.leases.poll_timeout();
         let health = self.core.health.check_at;
-        let wait = self.core.past.report_at;
+        let wait = self.core.outage.poll_timeout();
         [role, election, failover, leases, health, wait]
             .into_iter()
             .flatten()
@@ -691,7 +694,7 @@ impl QuorumPeer {
         while self.collect_output() {}
         self.track_restore();
         self.track_data_state();
-        self.track_missing_witnesses();
+        self.track_election_wait();
         let core = &mut self.core;
         core.health
             .on_submitted(&core.out.batches, core.now.instant);
@@ -730,6 +733,7 @@ impl QuorumPeer {
                 self.on_peer_config(*from, text);
             }
             self.compare_member_list_if_empty(*from, notification);
+            self.core.cancel_recovery_if_outvoted(notification);
             if let Role::Learner(role) = &mut self.role {
                 role.record_contact(&self.core, *from, notification.state);
             }
@@ -794,7 +798,7 @@ impl QuorumPeer {
 
     fn on_timeout(&mut self) {
         self.core.on_failover_timeout();
-        self.core.report_missing_witnesses_if_due();
+        self.core.on_outage_timeout();
         self.core.on_health_timeout(match &mut self.role {
             Role::Leading(role) => Some(&mut role.zab),
             _ => None,

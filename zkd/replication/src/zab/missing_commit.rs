@@ -131,7 +131,7 @@ pub(super) fn is_missing_from_earlier_epochs(
 pub(super) fn missing_commit_warning(sid: ServerId, zxid: Zxid) -> String {
     format!(
         "keeping server {sid} out: it has the committed transaction {zxid}, which this server \
-         lacks. Servers have lost data, or were restored. To keep the quorum's data, stop \
-         server {sid} and run `zkd data discard` there"
+         lacks. Servers have lost data, or were restored. Server {sid} may have the only copy; run \
+         `zkd status` there"
     )
 }

@@ -1,5 +1,5 @@
-//! Unix sockets through which `zkd top`, `zkd end-session` and `zkd step-down` reach a server
-//! without configuration.
+//! Unix sockets through which `zkd status`, `top`, `end-session`, `step-down` and `recover` reach a
+//! server without configuration.
 //!
 //! Invariant: only root and the server's own user are served, and only if they can reach the
 //! server's files. The kernel reports the caller's user id.
@@ -21,6 +21,7 @@ use zkd_proto::log;
 
 use super::diagnostics::{DiagnosticCommand, Diagnostics};
 use super::end_session::Operator;
+use super::outage;
 use super::socket_directory::SocketDirectory;
 use crate::os::ip_family;
 use crate::status::admin::bare_response;
@@ -102,6 +103,8 @@ async fn listen(
             Err(error) => log_failure(&format!("the Unix socket {name}"), &error),
         }
     }
+    let data = &diagnostics.status.metrics.data;
+    data.members().own.has_local_socket = !listeners.is_empty();
     listeners
 }
 
@@ -109,7 +112,7 @@ async fn listen(
 fn log_failure(object: &str, error: &io::Error) {
     log::warn!(
         "failed to create {object}: {error}; `zkd top` and `zkd end-session` can reach this server \
-         only through the admin server, and `zkd step-down --to` cannot reach it"
+         only through the admin server, and `zkd step-down --to` and `zkd recover` cannot reach it"
     );
 }
 
@@ -171,6 +174,8 @@ async fn run(diagnostics: &Diagnostics, name: &str, query: &str, operator: Opera
     }
 
     let result = match name {
+        "outage" => return outage::describe(&diagnostics.status),
+        "recover" => return outage::recover(&diagnostics.status).await,
         "leader" => diagnostics.step_down.leader().await,
         "transfer" => diagnostics.step_down.transfer(query).await,
         _ => return bare_response(name, Some(&format!("Unknown command: {name}"))),

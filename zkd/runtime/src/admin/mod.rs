@@ -12,6 +12,7 @@ mod diagnostics;
 mod end_session;
 mod http;
 mod local_socket;
+mod outage;
 mod socket_directory;
 mod step_down;
 

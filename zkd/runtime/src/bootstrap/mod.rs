@@ -3,6 +3,7 @@
 
 mod database;
 pub(crate) mod listeners;
+mod outage_log;
 pub(crate) mod read_retry;
 pub(crate) mod resolve;
 pub(crate) mod validate;
@@ -19,7 +20,7 @@ use zkd_proto::ids::ServerId;
 use zkd_proto::log;
 use zkd_proto::time::Instant;
 use zkd_replication::database::{DataDirs, Database, IdentityFiles, purge_if_full};
-use zkd_replication::identity::{IdentityExchange, SharedIdentity};
+use zkd_replication::identity::{IdentityExchange, SharedIdentity, TreeSource};
 use zkd_replication::peer::{Input, PeerConfig, QuorumPeer, RecoveredState};
 use zkd_replication::storage::commit_search::CommitSearch;
 use zkd_replication::storage::{RealDisk, RecoveredData, RecoveryNote};
@@ -231,7 +232,7 @@ async fn start_services(
 
     let limits = link_limits(config, fd_budget);
     let (handshake, (identity_writer, clean_stop)) =
-        peer_handshake(config, pod.as_ref(), database.files, &dirs, &metrics)?;
+        peer_handshake(config, pod.as_ref(), database.files, &dirs, &server)?;
     let identity = IdentityExchange::new(handshake.identity.clone());
     let links = QuorumLinks::new(sender.clone(), server.clone(), limits, handshake.clone());
     let links = Arc::new(links);
@@ -327,16 +328,17 @@ fn peer_handshake(
     pod: Option<&Pod>,
     files: IdentityFiles,
     dirs: &DataDirs<RealDisk>,
-    metrics: &Metrics,
+    server: &Arc<ZkServer>,
 ) -> Result<(PeerHandshake, (IdentityWriter, Option<SharedIdentityFiles>)), ServeError> {
     let mut handshake = PeerHandshake::from_config(config).map_err(ServeError::invalid_config)?;
     handshake.identity = SharedIdentity {
-        status: Arc::clone(&metrics.data),
+        status: Arc::clone(server.data_status()),
         stateful_set: pod.map(Pod::stateful_set),
         left: files.record.left_ensemble.clone(),
         restore: files.record.restore.clone(),
+        tree: TreeSource(Some(Arc::clone(server))),
     };
-    let writer = IdentityWriter::start(files, dirs.clone(), Arc::clone(&metrics.data))
+    let writer = IdentityWriter::start(files, dirs.clone(), Arc::clone(server.data_status()))
         .map_err(|error| ServeError::unexpected("failed to start the identity thread", &error))?;
     Ok((handshake, writer))
 }
@@ -349,9 +351,12 @@ fn link_limits(config: &Config, fd_budget: FdBudget) -> LinkLimits {
     }
 }
 
-/// Starts the pause monitor and the memory monitors.
+/// Starts the monitors of pauses, outages and memory.
 fn start_monitors(config: &Config, server: &Arc<ZkServer>) {
     pause_monitor::spawn_monitor(&config.load);
+    if config.is_distributed() {
+        tokio::spawn(outage_log::run(Arc::clone(server.data_status())));
+    }
     crate::os::compactor::spawn_compactor(Arc::clone(server));
     crate::os::malloc_trim::spawn_trimmer(Arc::clone(server));
     if config.load.memory_soft_limit_bytes != Some(0) {

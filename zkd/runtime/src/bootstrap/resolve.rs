@@ -72,6 +72,7 @@ impl StoppedData {
                 "the stored member list has other addresses".to_owned(),
             ));
         }
+        findings.extend(files.last_met_ensemble());
         let report = assess(
             &dirs,
             &settings,
@@ -105,7 +106,8 @@ impl StoppedData {
 
         let (newest, count) = salvage::find_txns_after(&self.source, last)?;
         let roster = self.files.record.roster.as_ref();
-        let has_other_voters = roster.is_some_and(|roster| roster.verifier().voters().len() > 1);
+        let has_other_voters = roster.is_some_and(|roster| roster.verifier().voters().len() > 1)
+            || self.ends_wait() && self.config.servers.voters().len() > 1;
         let lost: &str = match self.reason {
             _ if !is_kept && self.config.is_distributed() => {
                 "all data of this server. It will vote as an empty server, so first make sure \
@@ -125,6 +127,10 @@ impl StoppedData {
                 "no data. Without --new-ensemble, this server takes the id of the ensemble \
                  that wrote the snapshots, and can no longer be told apart from its servers"
             }
+            DataReason::OtherEnsemble if self.foreign_lists.is_empty() => {
+                "the writes that only other voters have, because this server no longer waits for \
+                 them. The conflict remains; start the server, and run `zkd status`"
+            }
             DataReason::Intact | DataReason::OtherMemberList if has_other_voters => {
                 "the writes that only other voters have, because this server no longer waits for \
                  them"
@@ -141,6 +147,13 @@ impl StoppedData {
             "{}\nreadable: {readable}\nlost: {lost}\n",
             self.state_text
         ))
+    }
+
+    /// Returns true if `keep` lets this member lead any quorum. If it only accepts a move, voters
+    /// with newer data may be about to follow.
+    fn ends_wait(&self) -> bool {
+        let has_moved = self.reason == DataReason::MixedIds || !self.foreign_lists.is_empty();
+        self.config.is_distributed() && !has_moved
     }
 
     /// Declares the readable data to be valid. Returns where the old files are, if any were moved.
@@ -179,7 +192,9 @@ impl StoppedData {
             )?;
         }
 
+        let kept_at = self.ends_wait().then_some(self.data.last_zxid);
         let record = &mut self.files.record;
+        record.kept_at = kept_at;
         let dirs = data_dirs(&self.config, disk);
         record.conflict_at = None;
         record.roster = None;

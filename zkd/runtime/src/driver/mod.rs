@@ -308,6 +308,7 @@ impl RuntimeDriver {
             DriverInput::Transfer(target, timeout_ms, reply) => {
                 let _ = reply.send(self.peer.transfer_to(clock::now(), target, timeout_ms));
             }
+            DriverInput::Recover(reply) => _ = reply.send(self.peer.recover(clock::now())),
             DriverInput::StorageFailed(error) => {
                 log::error!(%error, "Severe unrecoverable error: a disk operation failed; stopping the server");
                 self.metrics.record_failure();

@@ -98,6 +98,8 @@ pub(super) async fn serve_connection(
     drop(output);
 
     if was_current {
+        let error = format!("the connection has ended: {reason}");
+        (shared.handshake.identity.status.members()).record_closed(sid, error);
         shared.emit(ElectionEvent::Unreachable(sid)).await;
         if matches!(&reason, CloseReason::Io(error) if is_no_response(error)) {
             PortState::resend_last_frame(&shared, sid);

@@ -49,6 +49,7 @@ use zkd_proto::event::ServerState;
 use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::log::{debug, error, info, warn};
 use zkd_replication::election::Notification;
+use zkd_state::data_state::Contact;
 
 use self::connection::{ConnectionSignals, serve_connection};
 use self::initial_message::InitialMessage;
@@ -683,15 +684,22 @@ async fn dial(
     if shared.finish_dial(sid) {
         return;
     }
+    let status = &shared.handshake.identity.status;
     match outcome {
         Ok(()) => {
             let reason = "the peer accepts connections but does not dial back; check that it can reach \
                  this server's configured addresses";
             shared.warn_unreachable(sid, reason.to_owned());
+            (status.members()).record_closed(sid, "it does not dial back".to_owned());
         }
         Err(error) => {
             debug!(%sid, ?addresses, %error, "failed to connect to a peer's election port");
             shared.warn_unreachable(sid, error.to_string());
+            let contact = match error.kind() {
+                io::ErrorKind::ConnectionRefused => Contact::Refused,
+                _ => Contact::Failed(error.to_string()),
+            };
+            status.members().record(sid, contact);
             shared.emit(ElectionEvent::Unreachable(sid)).await;
         }
     }

@@ -30,6 +30,7 @@ pub(super) async fn screen_replacement(
         let peer = peers.by_id.get(&sid).filter(|peer| peer.link.is_some());
         peer.and_then(|peer| peer.last_frame.clone())
     };
+    let last_frame = last_frame.filter(|_| identity.has_identity());
     let Some(frame) = last_frame.and_then(|frame| identity.sign_frame(&frame)) else {
         return Ok(());
     };

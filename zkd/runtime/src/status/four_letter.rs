@@ -81,17 +81,23 @@ macro_rules! line {
 }
 pub(super) use line;
 
-/// Formats the data state as one JSON object, for `zkd status`.
+/// Formats the data state and the cause of an outage as one JSON object, for `zkd status`. Any
+/// client may ask, so the text has no path, address or zxid of a member.
 fn data_state(metrics: &Metrics) -> String {
     let report = metrics.data.report();
     let mut object = serde_json::json!({
-        "data_message": report.to_string(),
+        "data_message": report.finding(),
         "data_reason": report.reason.name_and_description().0,
         "data_state": report.reason.state().name(),
         "ensemble_id": report.ensemble_id,
     });
-    if let Some(missing) = &metrics.data.facts().missing_witnesses {
-        object["waiting_message"] = missing.to_string().into();
+    if let Some(outage) = metrics.data.outage() {
+        let cause = outage.cause();
+        object["outage_cause"] = cause.name().into();
+        object["outage_message"] = outage.describe_cause().into();
+        if !cause.is_transient() {
+            object["waiting_message"] = object["outage_message"].clone();
+        }
     }
     format!("{object}\n")
 }

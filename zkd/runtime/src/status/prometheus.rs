@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
+use zkd_state::data_state::OutageCause;
 use zkd_state::metrics::{
     ALWAYS_EMPTY_SUMMARIES, ALWAYS_ZERO_COUNTERS, Distribution, Metrics, PROMETHEUS_STUB_SUMMARIES,
     SummaryValue, TaggedDistribution, Value,
@@ -189,6 +190,11 @@ impl ResponseWriter {
             self.text,
             "zkd_data_state{{state=\"{state}\",reason=\"{reason}\",ensemble_id=\"{id}\"}} 1"
         );
+
+        let cause = metrics.data.outage().map(|outage| outage.cause());
+        let is_waiting = matches!(cause, Some(OutageCause::Waiting(..)));
+        self.header("zkd_waiting_for_voters", "gauge");
+        line!(self.text, "zkd_waiting_for_voters {}", u8::from(is_waiting));
     }
 
     /// Writes a gauge for each server with a partial failure.

@@ -1,5 +1,6 @@
 //! Voters lose their disks, are restored from a backup, or start with a member list that has lost
-//! lines, while other voters lag. The servers then start in any order, and nothing may be lost.
+//! lines, while other voters lag. All files may move at the same time. The servers then start in
+//! any order, and nothing may be lost.
 //!
 //! The affected voters are never a quorum, which would look like a first start.
 
@@ -95,7 +96,11 @@ impl World {
 
         self.trace(format_args!("operator: {mishap:?} of {victims:?}"));
         self.heal_network();
-        let stops_all = !self.operator.prng.one_in(3);
+        // A server that has moved cannot know its earlier member list.
+        let relocation = self
+            .draw_relocation()
+            .filter(|_| mishap != Mishap::ShortList);
+        let stops_all = !self.operator.prng.one_in(3) || relocation.is_some();
         for id in Vec::from_iter(self.profile.servers()) {
             // The worst order is the likeliest: the servers that have all writes start last.
             let is_early = victims.contains(&id) || laggards.contains(&id);
@@ -106,7 +111,13 @@ impl World {
             }
         }
 
+        if let Some(relocation) = relocation {
+            self.relocate(relocation);
+        }
         for &id in &victims {
+            if relocation.is_some() && mishap == Mishap::Restore {
+                self.replace_disk(id);
+            }
             match mishap {
                 Mishap::Wipe => self.replace_disk(id),
                 Mishap::Restore => self.restore_voter(id, backup.expect("checked above")),

@@ -11,6 +11,8 @@ mod emptied_quorum;
 mod fenced_servers;
 mod forgetful_voters;
 mod late_copy;
+mod moves;
+mod recovery;
 mod remedies;
 mod rollback;
 mod stale_server;
@@ -27,6 +29,7 @@ use self::data::Backup;
 use self::emptied_quorum::EmptiedStep;
 use self::forgetful_voters::ForgetStep;
 use self::late_copy::LiveCopy;
+use self::recovery::RecoveryStep;
 use self::rollback::RollbackStep;
 use self::stale_server::StaleServer;
 use crate::profile::{NoQuorumFeature, RunProfile};
@@ -89,6 +92,8 @@ enum Task {
     Forget(ForgetStep),
     /// Continue with a voter whose volume returns to an earlier state.
     Rollback(RollbackStep),
+    /// Continue with a quorum that waits for voters.
+    Recovery(RecoveryStep),
     /// Let the run end.
     Finish,
     /// Copy all files of a running server.
@@ -127,6 +132,7 @@ impl Operator {
             3 | 7 => Some(Task::Emptied(EmptiedStep::Wipe)),
             // The voters that lag must be a quorum with the one that is rolled back, and so must the others.
             1 if profile.voters() % 2 == 1 => Some(Task::Rollback(RollbackStep::TakeSnapshot)),
+            2 if profile.voters() % 2 == 1 => Some(Task::Recovery(RecoveryStep::Lag)),
             _ => None,
         };
         Self {
@@ -167,6 +173,7 @@ impl Task {
                 | Self::Emptied(_)
                 | Self::Forget(ForgetStep::CorrectLists(_))
                 | Self::Rollback(_)
+                | Self::Recovery(_)
                 | Self::Finish
         )
     }
@@ -230,6 +237,7 @@ impl World {
             Task::Emptied(step) => self.continue_with_emptied_quorum(step),
             Task::Forget(step) => self.continue_with_forgetful_voters(step),
             Task::Rollback(step) => self.continue_with_rollback(step),
+            Task::Recovery(step) => self.continue_with_recovery(step),
             Task::Finish => StepOutcome::Done,
             Task::CopyLiveFiles => self.copy_live_files(),
             Task::PutCopyBack(copy) => self.put_copy_back(copy),

@@ -1,14 +1,13 @@
 //! What the operator does when a server asks for a decision, and has a reason to.
 
-use std::collections::BTreeSet;
-
-use zkd_proto::ids::{Epoch, ServerId};
-use zkd_replication::database::{IdentityRecord, remove_roster};
-use zkd_replication::storage::{Dir, restored};
+use zkd_proto::ids::{Epoch, ServerId, Zxid};
 use zkd_state::data_state::DataReason;
 
 use crate::server::SimServer;
 use crate::world::World;
+
+/// How long `zkd recover` waits for a leader.
+const RECOVER_TIMEOUT_US: u64 = 10_000_000;
 
 impl SimServer {
     /// Returns true if the server has served, and still has the data of that time.
@@ -49,49 +48,34 @@ impl World {
         }
     }
 
-    /// Runs `zkd data keep` on the servers with data, if the others are a quorum that will never
-    /// have any, and a candidate waits for them.
-    pub(crate) fn keep_data_if_no_witness_is_left(&mut self) {
-        let is_waiting = |server: &SimServer| {
-            let status = server
-                .process
-                .as_ref()
-                .map(|process| process.zk.data_status());
-            status.is_some_and(|status| status.facts().missing_witnesses.is_some())
-        };
-        let witnesses = self.servers.iter().filter(|server| server.is_witness());
-        let witnesses: Vec<ServerId> = witnesses.map(|server| server.id).collect();
-        if !self.is_fault_phase_over
-            || !self.servers.iter().any(is_waiting)
-            || !self
-                .liveness
-                .verifier
-                .is_quorum(|id| !witnesses.contains(&id))
-        {
-            return;
+    /// Runs `zkd recover` if the voters without data are a quorum, and so will be waited for forever.
+    pub(crate) fn recover_if_no_witness_is_left(&mut self) {
+        let is_witness = |id| self.servers.iter().any(|it| it.id == id && it.is_witness());
+        if self.is_fault_phase_over && self.liveness.verifier.is_quorum(|id| !is_witness(id)) {
+            self.recover_anywhere();
         }
+    }
 
-        let profile = self.profile.clone();
-        let has_roster = |server: &&SimServer| {
-            IdentityRecord::read(&server.disk, Dir::Snap).is_some_and(|it| it.roster.is_some())
-        };
-        let with_roster = self
-            .servers
-            .iter()
-            .filter(has_roster)
-            .map(|server| server.id);
-        for id in BTreeSet::from_iter(with_roster.chain(witnesses)) {
-            // The wait is reported until an election succeeds, which more restarts would prevent.
-            if std::mem::replace(&mut self.server(id).has_kept_data, true) {
-                continue;
-            }
-            self.trace(format_args!("operator: keeps the data of n{id}"));
-            self.restart(id, 1_000);
-            let server = self.server(id);
-            server.disk.simulate_process_crash();
-            remove_roster(&server.dirs(&profile))
-                .and_then(|()| restored::clear(&server.disk))
-                .expect("an idle disk has no pending fault");
-        }
+    /// Runs `zkd recover` on one server after the other, until one accepts it. Returns the zxid
+    /// after which that server gives up writes.
+    pub(super) fn recover_anywhere(&mut self) -> Option<Zxid> {
+        Vec::from_iter(self.profile.servers())
+            .into_iter()
+            .find_map(|id| self.recover(id))
+    }
+
+    fn recover(&mut self, id: ServerId) -> Option<Zxid> {
+        let (now, now_us) = (self.now_at(id), self.now_us);
+        let server = self.server(id);
+        let may_run = !server.paused && server.recovering_until_us <= now_us;
+        let process = server.process.as_mut().filter(|_| may_run)?;
+        let zxid = process.peer.recover(now).ok()?;
+
+        server.recovering_until_us = now_us + RECOVER_TIMEOUT_US;
+        self.trace(format_args!("operator: recovers n{id} at {zxid}"));
+        self.checks.coverage.recoveries += 1;
+        self.checks.on_voter_disk_wiped(zxid);
+        self.execute_ready(id);
+        Some(zxid)
     }
 }

@@ -6,6 +6,7 @@
 //! parallel, and one that serves is enough. The query is `srvr`, which ZooKeeper enables by
 //! default. Apache counterpart: `zkServer.sh status`.
 
+mod outage;
 mod srvr;
 mod target;
 
@@ -20,6 +21,7 @@ use zkd::error::ExitStatus;
 use zkd_config::Config;
 use zkd_runtime::LocalTlsClient;
 
+pub(super) use self::outage::{format_members, format_members_and_advice};
 use self::srvr::SrvrResult;
 use self::target::Target;
 use super::{CommandError, print, print_stderr};
@@ -29,6 +31,9 @@ const RESPONSE_BYTES_MAX: u64 = 64 << 10;
 
 /// Text printed at the end of `zkd status --help`.
 const AFTER_HELP: &str = "\
+If a member does not serve, the command names the cause. On the server's host, and as root or the
+server's user, it also lists all members with their data, and says what to do.
+
 Exit codes:
   0  the server is serving clients
   1  the server is not serving, or did not respond in time
@@ -77,7 +82,12 @@ pub(crate) fn run(args: &StatusArgs) -> ExitStatus {
         }
     };
 
-    let status = query(&target, tls.as_ref(), args.timeout);
+    let deadline = Instant::now() + args.timeout;
+    let mut status = query(&target, tls.as_ref(), args.timeout);
+    if let Some(address) = status.address_of_outage() {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        status = status.with_outage(outage::query(&[address], remaining));
+    }
     let exit_status = if status.is_serving() {
         ExitStatus::Success
     } else {

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
+use super::format_members_and_advice;
+
 /// Error text for a connection that closes without a response.
 pub(super) const CLOSED_WITHOUT_REPLY_MESSAGE: &str = "the connection was closed without a response: too many connections from this host \
      (maxClientCnxns), or not a ZooKeeper server";
@@ -19,7 +21,7 @@ pub(super) struct SrvrResult {
     responded: bool,
     /// Number of sessions in the ensemble, if `mntr` reported it.
     sessions: Option<String>,
-    /// The response to `dsta`, or null.
+    /// The response to `dsta` with the fields of the response to `outage`, or null.
     data: Value,
 }
 
@@ -86,6 +88,36 @@ impl SrvrResult {
     /// Adds the data state from a `dsta` response, if it is one.
     pub(super) fn with_data_state(mut self, dsta: &str) -> Self {
         self.data = serde_json::from_str(dsta).unwrap_or_default();
+        self.with_cause()
+    }
+
+    /// Returns the host and port of a member that has reported an outage.
+    pub(super) fn address_of_outage(&self) -> Option<(String, u16)> {
+        let address: SocketAddr = self.address.parse().ok()?;
+        let has_outage = !self.is_serving() && self.data.get("outage_cause").is_some();
+        has_outage.then(|| (address.ip().to_string(), address.port()))
+    }
+
+    /// Adds the local socket's response to `outage`, or else where to get it.
+    pub(super) fn with_outage(mut self, outage: Option<Value>) -> Self {
+        let outage = outage.unwrap_or_else(|| {
+            json!({"advice": ["To see all members and what to do, read the server log, or run `zkd \
+                 status` on the server's host as root or as the server's user."]})
+        });
+        for (key, value) in outage.as_object().into_iter().flatten() {
+            self.data[key] = value.clone();
+        }
+        self.with_cause()
+    }
+
+    /// Replaces the possible reasons for not serving by the one that the server has named.
+    fn with_cause(mut self) -> Self {
+        if let (Err(reason), Some(cause)) =
+            (&mut self.outcome, self.data["outage_message"].as_str())
+            && let Some((state, _)) = reason.split_once(": ")
+        {
+            *reason = format!("{state}: {}", cause.replace(char::is_control, ""));
+        }
         self
     }
 
@@ -114,12 +146,16 @@ impl SrvrResult {
 
     /// Formats the status as text, or returns the reason why the server is not serving.
     pub(super) fn text(&self) -> Result<String, String> {
-        let lines = ["data_message", "waiting_message"].map(|key| self.data[key].as_str());
+        // zkd 0.10.0 describes only a wait, in a line of its own.
+        let waiting = self.data["waiting_message"].as_str();
+        let waiting = waiting.filter(|_| self.data["outage_message"].is_null());
+        let lines = [self.data["data_message"].as_str(), waiting];
         let data = (lines.into_iter().flatten()).map(|line| line.replace(char::is_control, ""));
         match &self.outcome {
             Err(reason) => {
                 let data: String = data.flat_map(|line| ["\n".to_owned(), line]).collect();
-                Err(format!("{}: {reason}{data}", self.address))
+                let members = format_members_and_advice(&self.data);
+                Err(format!("{}: {reason}{data}{members}", self.address))
             }
             Ok(lines) => {
                 let mut text = format!("{} serves clients{}\n", self.address, self.summary(lines));
@@ -177,6 +213,9 @@ impl SrvrResult {
             "data_reason",
             "ensemble_id",
             "waiting_message",
+            "outage_cause",
+            "members",
+            "advice",
         ] {
             if let Some(value) = self.data.get(key) {
                 object[key] = value.clone();

@@ -10,13 +10,19 @@
 //! Invariant: a tree that no client has changed is never a party to a conflict. Apache ZooKeeper has
 //! no counterpart: there, the highest epoch and zxid replace everything else.
 
+mod advice;
 mod client_writes;
+mod members;
+mod outage;
 mod report;
 #[cfg(test)]
 mod tests;
 
 pub use client_writes::{ClientWrites, has_no_client_changes};
-pub use report::{DataReport, DataStatus, RESTORE_MISMATCH_ADVICE};
+pub use members::{Contact, ElectionWait, MemberSummary, MemberTable};
+pub use outage::{Outage, OutageCause, RecoverError};
+pub use report::{DataReport, DataStatus};
+use serde::{Deserialize, Serialize};
 use zkd_proto::ids::{Epoch, Zxid};
 
 use crate::quorum::{QuorumVerifier, Roster};
@@ -33,8 +39,9 @@ pub enum DataState {
     Conflict,
 }
 
-/// Why a server's data is in its state. [`DataReport`] has a description of each.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Why a server's data is in its state. [`DataReport`] has a description of each. Servers send each
+/// other the names of the variants.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DataReason {
     /// Nothing is wrong.
     #[default]
@@ -158,6 +165,8 @@ pub struct VoterRecord {
     pub has_apache_data: bool,
     /// The newest transaction of the history that is known to be committed.
     pub committed: Option<Zxid>,
+    /// The last zxid of a history that `zkd data keep` has accepted, or that ends with standalone writes.
+    pub kept_at: Option<Zxid>,
     /// `history.trust.damaged`, with which the server waits for no witness and protects no write.
     pub trusts_damaged: bool,
 }

@@ -8,16 +8,12 @@ use parking_lot::{Mutex, MutexGuard};
 use zkd_proto::ids::{ServerId, Zxid};
 use zkd_proto::log;
 
-use super::{DataReason, DataState};
-use crate::quorum::{MissingWitnesses, Roster};
+use super::members::{Contact, MemberSummary, MemberTable};
+use super::{DataReason, DataState, Outage};
+use crate::quorum::Roster;
 
 /// Maximum size of [`DataFacts::servers_with_id`], because a sender chooses its own server id.
 const SERVERS_WITH_ID_MAX: usize = 4096;
-
-/// What to do about servers that were restored under different names or from different backups.
-pub const RESTORE_MISMATCH_ADVICE: &str = "If a quorum serves the wanted data, stop the other \
-    servers and run `zkd data discard` on them. Otherwise stop all servers, and run `zkd restore \
-    --replace --new-ensemble=NAME` on each, with the same backup and the same new NAME";
 
 impl DataState {
     /// Returns the stable name, as metrics and the manual have it.
@@ -68,7 +64,8 @@ impl DataReason {
     }
 }
 
-/// One line with the state, its reason, the ensemble id and what to do.
+/// One line with the state, its reason and the ensemble id. Its `Display` adds what to do about a
+/// stopped server; [`Outage::advice`] does that for a running one.
 #[derive(Clone, Debug, Default)]
 pub struct DataReport {
     /// The reason, which also determines the state.
@@ -108,7 +105,6 @@ impl fmt::Display for DataReport {
                 "This user may not read all of the files. Run zkd as the server's user; if this is \
                  that user, stop the server, and give the user dataDir and dataLogDir with `chown -R`"
             }
-            _ if self.is_restore_mismatch => RESTORE_MISMATCH_ADVICE,
             DataReason::MixedIds => {
                 "If the snapshots are a copy of another ensemble that stays in use, run `zkd data \
                  keep --new-ensemble`. If that ensemble has moved here, run `zkd data keep`. \
@@ -122,15 +118,9 @@ impl fmt::Display for DataReport {
                 "If other servers have the wanted data, run `zkd data discard`. Otherwise put the \
                  right files back, restore a backup, or run `zkd data keep` to use what is readable"
             }
-            DataReason::OtherMemberList => "Give all servers the same list",
-            DataReason::OtherEnsemble | DataReason::OtherHistory => {
-                "Check the addresses and volumes. Then stop the servers whose data is not wanted, \
-                 and run `zkd data discard` on them"
-            }
             _ => {
-                "This server will not lead until it has copied its leader's data. If no leader is \
-                 elected, first start all other servers, which may have the missing writes. Only if \
-                 that is impossible or does not help, stop this one and run `zkd data keep`"
+                "This server can start, but does not lead. Start all servers; if it does not serve \
+                 then, `zkd status` compares their data and says what to do"
             }
         };
 
@@ -142,6 +132,10 @@ impl fmt::Display for DataReport {
 #[derive(Clone, Debug, Default)]
 pub struct DataFacts {
     pub reason: DataReason,
+    /// The state at the start. Its details may have paths, so only the operator may read them.
+    pub start_report: DataReport,
+    /// True if the server runs as a pod of a StatefulSet.
+    pub is_pod: bool,
     pub ensemble_id: Option<String>,
     /// True while the `identity` files do not have that id yet.
     pub is_id_unstored: bool,
@@ -153,6 +147,8 @@ pub struct DataFacts {
     pub was_synchronized: bool,
     /// True if a server with another id was rejected since this one was last synchronized.
     pub has_met_other_ensemble: bool,
+    /// Those of the rejected servers that have not been accepted since.
+    rejected_servers: BTreeSet<ServerId>,
     /// How the restore of the last such server differs from this server's, if that explains its id.
     pub restore_mismatch: Option<String>,
     /// The last zxid of a history that is in conflict with a leader's.
@@ -161,14 +157,13 @@ pub struct DataFacts {
     pub stopped_at: Option<Zxid>,
     /// The roster that the `identity` files are to record.
     pub roster: Option<Roster>,
-    /// The voters that this server or its candidate waits for.
-    pub missing_witnesses: Option<MissingWitnesses>,
 }
 
-/// Shared [`DataFacts`], behind a leaf lock.
+/// Shared [`DataFacts`] and the [`MemberTable`], each behind a leaf lock.
 #[derive(Debug, Default)]
 pub struct DataStatus {
     facts: Mutex<DataFacts>,
+    members: Mutex<MemberTable>,
     /// See [`Self::committed`]; 0 for none. It changes with every commit, so it takes no lock.
     committed: AtomicI64,
 }
@@ -193,7 +188,42 @@ impl DataStatus {
         self.facts.lock()
     }
 
-    /// Returns the report for the current facts.
+    /// Locks what is known about the members.
+    pub fn members(&self) -> MutexGuard<'_, MemberTable> {
+        self.members.lock()
+    }
+
+    /// Returns what this server announces about its data, once it has entered an election.
+    pub fn own_summary(&self) -> Option<MemberSummary> {
+        let reason = self.facts().reason;
+        let own = self.members().own.clone();
+        own.history.map(|_| MemberSummary { reason, ..own })
+    }
+
+    /// Returns the state of all members, if this server is one and does not serve.
+    pub fn outage(&self) -> Option<Outage> {
+        let own = self.own_summary().filter(|own| own.role.is_none())?;
+
+        let mut report = self.report();
+        let facts = self.facts().clone();
+        if report.reason == facts.start_report.reason && !facts.was_synchronized {
+            report.details = facts.start_report.details;
+        }
+
+        let members = self.members();
+        let (my_id, view) = members.list.clone()?;
+        let mut contacts = members.contacts.clone();
+        contacts.insert(my_id, Contact::Responding(own));
+        Some(Outage {
+            my_id,
+            view,
+            report,
+            contacts,
+            is_pod: facts.is_pod,
+        })
+    }
+
+    /// Returns the report for the current facts. It reveals no path.
     pub fn report(&self) -> DataReport {
         let facts = self.facts();
         let reason = if facts.has_met_other_ensemble {
@@ -211,21 +241,34 @@ impl DataStatus {
         }
     }
 
-    /// Records a rejected server of another ensemble. That is no conflict for a serving quorum.
-    pub fn record_other_ensemble(&self, restore_mismatch: Option<String>) {
+    /// Records a rejected server of another ensemble, with its id if that is known. That is no
+    /// conflict for a serving quorum.
+    pub fn record_other_ensemble(&self, sid: Option<ServerId>, restore_mismatch: Option<String>) {
         self.update(|facts| {
+            if !facts.has_met_other_ensemble {
+                facts.rejected_servers.clear();
+            }
+            if facts.rejected_servers.len() < SERVERS_WITH_ID_MAX {
+                facts.rejected_servers.extend(sid);
+            }
             facts.has_met_other_ensemble = !facts.is_synchronized;
             facts.restore_mismatch = restore_mismatch;
         });
     }
 
-    /// Records whether an accepted message of `sid` had an ensemble id.
+    /// Records whether an accepted message of `sid` had an ensemble id. A conflict with other
+    /// ensembles ends when the last rejected server is accepted, as after `zkd data discard`.
     pub fn record_id_presence(&self, sid: ServerId, has_id: bool) {
-        let servers = &mut self.facts().servers_with_id;
+        let mut facts = self.facts();
         if !has_id {
-            servers.remove(&sid);
-        } else if servers.len() < SERVERS_WITH_ID_MAX {
-            servers.insert(sid);
+            facts.servers_with_id.remove(&sid);
+        } else if facts.servers_with_id.len() < SERVERS_WITH_ID_MAX {
+            facts.servers_with_id.insert(sid);
+        }
+
+        if facts.rejected_servers.remove(&sid) && facts.rejected_servers.is_empty() {
+            drop(facts);
+            self.update(|facts| facts.has_met_other_ensemble = false);
         }
     }
 
@@ -236,7 +279,7 @@ impl DataStatus {
         match self.report() {
             report if report.reason == before => {}
             report if report.reason == DataReason::Intact => log::info!("{report}"),
-            report => log::warn!("{report}"),
+            report => log::warn!("{}", report.finding()),
         }
     }
 }

@@ -155,7 +155,7 @@ fn another_ensemble_is_a_conflict_only_without_a_quorum() {
     for (is_synchronized, state) in [(true, DataState::Ok), (false, DataState::Conflict)] {
         let status = DataStatus::default();
         status.update(|facts| facts.is_synchronized = is_synchronized);
-        status.record_other_ensemble(None);
+        status.record_other_ensemble(None, None);
         assert_eq!(status.report().reason.state(), state);
     }
 }

@@ -234,6 +234,17 @@ impl QuorumVerifier {
         }
     }
 
+    /// Returns false if each quorum of this rule is sure to share a voter with each of `other`.
+    #[must_use]
+    pub fn may_have_quorum_apart_from(&self, other: &Self) -> bool {
+        if self.rule != QuorumRule::Majority || other.rule != QuorumRule::Majority {
+            return self != other;
+        }
+        let shared = self.voters.intersection(&other.voters).count();
+        let needed = |voters: usize| (voters / 2 + 1).saturating_sub(voters - shared);
+        needed(self.voters.len()) + needed(other.voters.len()) <= shared
+    }
+
     /// Returns a server's weight in elections; a server with weight 0 can never lead. Under a
     /// majority rule every id has weight 1. Under a hierarchical rule a non-member has weight 0.
     #[must_use]
@@ -482,5 +493,20 @@ mod tests {
         assert!(acks.has_quorum(&verifier));
         acks.remove(ServerId(1));
         assert!(!acks.has_quorum(&verifier));
+    }
+
+    #[test]
+    fn majorities_are_apart_exactly_if_some_servers_split_into_a_quorum_of_each() {
+        let list = |set: u32| {
+            let voters = (0..6).filter(|bit| set >> bit & 1 == 1);
+            QuorumVerifier::majority(voters.map(ServerId))
+        };
+        for (ours, theirs) in (1..64).flat_map(|a| (1..64).map(move |b| (list(a), list(b)))) {
+            let can_split = (0..64).any(|side: u32| {
+                let is_ours = |sid: ServerId| side >> sid.0 & 1 == 1;
+                ours.is_quorum(is_ours) && theirs.is_quorum(|sid| !is_ours(sid))
+            });
+            assert_eq!(ours.may_have_quorum_apart_from(&theirs), can_split);
+        }
     }
 }

@@ -8,6 +8,7 @@ mod transcripts;
 use std::collections::BTreeSet;
 
 use zkd_proto::prng::Prng;
+use zkd_state::data_state::ElectionWait;
 
 use super::test_network::{NetworkProfile, TestNetwork};
 use super::*;
@@ -272,17 +273,12 @@ fn diverged_server_leads_only_after_all_voters_respond() {
     };
     let (mut election, wrong) = diverged();
     assert!(!election.is_about_to_be_elected());
-    let mut warnings = Vec::new();
-    while warnings.is_empty() {
+    for _ in 0..4 {
         let at = election.poll_timeout().unwrap();
         election.step(at, Input::Timeout);
-        let ready = election.ready();
-        assert_eq!(ready.decided, None, "no leader is elected");
-        warnings = ready.warnings;
+        assert_eq!(election.ready().decided, None, "no leader is elected");
     }
-    assert!(
-        warnings[0].contains("intact copy (3)") && warnings[0].contains("stop server 1 and run")
-    );
+    assert_eq!(election.wait(), Some(ElectionWait::IntactCopy(ServerId(1))));
     // A server that votes for the diverged candidate does not decide either.
     let mut empty = looking_election(2, 3);
     let _ = unreachable(&mut empty, 3);

@@ -211,15 +211,8 @@ fn diverged_server_keeps_its_vote_and_names_missing_voters() {
         },
     );
     assert!(election.vote().is_diverged());
-    let warnings = [0; 4].map(|_| {
-        election.step(election.poll_timeout().unwrap(), Input::Timeout);
-        election.ready().warnings.concat()
-    });
-    assert_eq!(warnings[..3], [""; 3]);
-    assert!(
-        warnings[3].contains("may have an intact copy (1)"),
-        "{warnings:?}"
-    );
+    let diverged = election.vote().leader;
+    assert_eq!(election.wait(), Some(ElectionWait::IntactCopy(diverged)));
     let _ = receive(
         &mut election,
         T0,

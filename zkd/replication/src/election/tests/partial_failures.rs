@@ -274,6 +274,22 @@ fn empty_servers_wait_for_a_voter_with_data_that_stood_back_and_failed() {
         election.step(election.poll_timeout().unwrap(), Input::Timeout);
         assert_eq!(election.state(), Looking);
     }
-    let warnings = election.ready().warnings;
-    assert!(warnings[0].contains("Start server 3"), "{warnings:?}");
+    let wait = ElectionWait::VoterWithData(ServerId(3));
+    assert_eq!(election.wait(), Some(wait));
+}
+
+#[test]
+fn a_voter_whose_list_lacks_the_elected_leader_waits_elsewhere() {
+    for (voters, is_waiting) in [([1, 2, 3], false), ([1, 2, 4], true)] {
+        let mut election = looking_election(3, 3);
+        let lines = voters.map(|sid| format!("server.{sid}=h{sid}:1:2\n"));
+        let notification = Notification::new(Looking, vote(1, 1, 0), lines.concat().into());
+        let from = ServerId(1);
+        election.step(T0, Input::Notification { from, notification });
+        let _ = receive(&mut election, T0, 2, Looking, vote(3, 1, 0));
+        election.step(T0 + FINALIZE_WAIT_MS, Input::Timeout);
+
+        assert_eq!(election.state(), Leading);
+        assert_eq!(election.is_waiting_elsewhere(from), is_waiting);
+    }
 }

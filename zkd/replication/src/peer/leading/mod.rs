@@ -62,7 +62,7 @@ impl Leading {
         core.drop_unlogged_view(&history);
         core.apply_tail();
 
-        let coverage_rule = core.coverage_rule(history.current_epoch);
+        let coverage_rule = core.coverage_rule(&history);
         let config = &core.config;
         let zab_config = LeaderConfig {
             coverage_rule,
@@ -82,12 +82,13 @@ impl Leading {
 
         let now = core.now.instant;
         let mut zab = Leader::new(zab_config, history, core.next_batch, now);
+        let recovery_epoch = core.outage.recovery_epoch().unwrap_or_default();
+        zab.propose_epoch_above(core.conflicts.epoch_to_exceed.max(recovery_epoch));
         zab.limits = core.limits;
         zab.grace = core.grace();
         core.health.schedule_check(now);
         (core.health.attempt_began_at, core.health.own_disk_delay_ms) = (now, 0);
         zab.admit_learners_up_to_version(core.static_list_peer_version());
-        zab.propose_epoch_above(core.conflicts.epoch_to_exceed);
 
         for (link, first_packet) in waiting {
             zab.step(now, LeaderInput::Connected(link));

@@ -111,7 +111,7 @@ impl LearnerRole {
         core.protect_writes_from(leader);
         let requires_snap = core.requires_snap_from(leader, history.last_zxid);
 
-        let flags = core.coverage_rule(history.current_epoch).flags();
+        let flags = core.coverage_rule(&history).flags();
         let config = &core.config;
         let kind = match state {
             ServerState::Observing => LearnerKind::Observer,

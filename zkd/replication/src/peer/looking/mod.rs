@@ -137,7 +137,7 @@ impl PeerCore {
         self.out
             .send
             .extend(send.map(|(to, n)| Envelope::Election(to, n)));
-        self.log_zab_output(&[], &ready.warnings, ready.events);
+        self.log_zab_output(&[], &[], ready.events);
         ready.decided
     }
 
@@ -197,12 +197,13 @@ impl PeerCore {
         );
 
         self.forget_newer_versions();
+        self.publish_own_history(&history);
         let history = self.history_to_advertise(history);
         self.set_finalize_wait_for_history(&history);
         self.stand_back_if_unfit();
 
         let participation = self.conflicts.participation();
-        let coverage_rule = self.coverage_rule(history.current_epoch);
+        let coverage_rule = self.coverage_rule(&history);
         let election = self.election.as_mut();
         let election = election.expect("only members of an ensemble look for a leader");
         election.set_oracle_grant(&self.config.view, self.has_oracle_grant);

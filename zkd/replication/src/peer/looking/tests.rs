@@ -531,7 +531,7 @@ fn a_server_that_only_accepted_a_later_epoch_warns_once_and_keeps_voting() {
     let mut rig = TestPeer::start(1, view.clone(), false, zxid(4, 1));
     rig.meet_leader(7, &view);
     rig.step(Input::LeaderClosed(rig.link, String::new()));
-    assert_logs_once(&["failed to join server 3", "stop server 1"], || {
+    assert_logs_once(&["failed to join server 3", "next election"], || {
         for _ in 0..20 {
             rig.meet_leader(4, &view);
             assert_eq!((rig.peer.state(), rig.voted_zxid()), (Looking, zxid(4, 1)));

@@ -412,7 +412,9 @@ pub fn is_same_directory(a: &Path, b: &Path) -> bool {
 /// server can start from read-only data, so write permission is required only if the directory is
 /// empty or missing.
 fn validate_dir(path: &Path, autocreate: bool) -> Result<(), StorageError> {
-    let is_present = |dir: &&Path| dir.symlink_metadata().is_ok();
+    // A directory that this user may not look up may well exist.
+    let is_forbidden = |error: io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+    let is_present = |dir: &&Path| dir.symlink_metadata().err().is_none_or(is_forbidden);
     let existing = path.ancestors().find(is_present).unwrap_or(Path::new("."));
     let is_empty = names_in(path).is_ok_and(|names| names.is_empty());
     let (action, checked, permission) = match (existing == path, autocreate) {

@@ -656,20 +656,27 @@ impl Leader {
     /// A voter that has responded does not count in this epoch if it is ahead of this server or had
     /// already accepted the epoch. It would count after another election.
     pub(crate) fn has_spare_quorum(&self, is_waiting: impl Fn(ServerId) -> bool) -> bool {
-        let is_spare = |sid| {
-            sid == self.config.my_id
-                || self.is_held(sid)
-                || !self.is_present(sid) && is_waiting(sid)
-        };
+        let is_unconnected =
+            |sid| sid == self.config.my_id || !self.is_present(sid) && is_waiting(sid);
+        let is_spare = |sid| is_unconnected(sid) || self.is_held(sid);
         if let Some(missing) = self.missing_witnesses() {
             let could_count = |sid: &ServerId| self.discovery.has_responded(*sid) || is_spare(*sid);
             return missing.absent.iter().any(could_count);
         }
 
         match self.phase {
-            LeaderPhase::AwaitingAckEpoch if self.is_epoch_stored => self
-                .rule
-                .is_quorum(|sid| self.discovery.has_responded(sid) || is_spare(sid)),
+            LeaderPhase::AwaitingAckEpoch if self.is_epoch_stored => {
+                // A held voter is ready to join this leader, so it is no reason to give up on
+                // responses that are merely slow.
+                let may_get_quorum = self.has_quorum_with(|link| {
+                    link.phase == LinkPhase::AckEpoch || self.discovery.has_ack(link.sid)
+                });
+                self.rule.is_quorum(|sid| {
+                    self.discovery.has_responded(sid)
+                        || is_unconnected(sid)
+                        || self.is_held(sid) && !may_get_quorum
+                })
+            }
             _ => {
                 !self.rule.is_quorum(|sid| self.is_present(sid))
                     && self

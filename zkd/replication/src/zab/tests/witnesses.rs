@@ -102,6 +102,18 @@ fn a_late_blank_voter_waits_until_a_quorum_confirms_the_leader() {
 }
 
 #[test]
+fn a_held_voter_is_spare_only_if_no_other_can_complete_the_quorum() {
+    let mut leader = leader(3);
+    let _ = connect(&mut leader, 2, info(2, 1));
+    let _ = connect(&mut leader, 3, info(3, 0));
+    assert!(!leader.has_spare_quorum(|_| false));
+
+    let abstention = wire::ack_epoch(Zxid::NONE, Epoch(1));
+    let _ = send_to_leader(&mut leader, 2, abstention);
+    assert!(leader.has_spare_quorum(|_| false));
+}
+
+#[test]
 fn a_commit_of_an_earlier_epoch_is_a_conflict_exactly_if_the_leader_lacks_it() {
     let known = [z(1, 1), z(1, 2), z(3, 1), z(3, 2)];
     for zxid in (1..=3).flat_map(|epoch| (1..=3).map(move |counter| z(epoch, counter))) {

@@ -7,10 +7,10 @@
 //! - A *witness* is a voter that has responded, is not blank and does not abstain.
 //! - A member list is *covered* if each of its quorums contains a witness.
 //!
-//! A candidate continues only if its [`Roster`] is covered. Apache ZooKeeper has no counterpart.
+//! A server leads only if its list is covered, unless the ensemble looks new, no voter is left to
+//! wait for, or the operator decides. Apache ZooKeeper has no counterpart.
 
-use std::fmt;
-
+use serde::{Deserialize, Serialize};
 use zkd_proto::ids::ServerId;
 use zkd_proto::planted::{self, Planted};
 
@@ -34,8 +34,12 @@ pub struct CoverageRule {
     pub is_blank: bool,
     /// True if the server has served since its process started.
     pub has_served: bool,
-    /// True with `history.trust.damaged`. Any quorum then suffices.
-    pub is_disabled: bool,
+    /// True if clients have changed the server's tree, unless the operator has chosen it with `zkd
+    /// data keep` or by running it standalone. Such data shows that the ensemble is not new, even
+    /// after a move has removed the roster.
+    pub has_unconfirmed_data: bool,
+    /// True with `history.trust.damaged`, or after `zkd recover`. Any quorum then suffices.
+    pub is_waived: bool,
 }
 
 /// The other servers, as a candidate sees them.
@@ -55,21 +59,21 @@ pub struct Responses<'a> {
 pub enum Coverage {
     /// The candidate may continue.
     Covered,
-    /// The roster is not covered, but all its voters have responded to a candidate that was already
-    /// running. It continues, because a restart may destroy the last copy of the data, as in a pod
-    /// without a persistent volume.
+    /// The list is not covered, but all its voters have responded, and the candidate continues.
     Survivor,
     /// The candidate must wait.
     Missing(MissingWitnesses),
 }
 
 /// The voters of an uncovered member list that are no witnesses.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingWitnesses {
     /// The voters that have not responded.
     pub absent: Vec<ServerId>,
     /// The voters that have responded, but are blank or abstain.
     pub blank: Vec<ServerId>,
+    /// True if the absent voters are a quorum of that list, and so may be serving.
+    pub is_quorum_absent: bool,
 }
 
 impl CoverageRule {
@@ -83,37 +87,45 @@ impl CoverageRule {
 
     /// Decides whether a candidate may continue with `responses`, which form a quorum.
     pub fn check(&self, responses: &Responses<'_>) -> Coverage {
-        if self.is_disabled || planted::is(Planted::RosterIgnored) {
-            return Coverage::Covered;
-        }
-
-        let roster = self.roster.as_ref().map(Roster::verifier);
-        let voters = responses.configured.voters().iter();
-        let mut others = voters.filter_map(|sid| (responses.flags_of)(*sid));
-        let list = match &roster {
-            Some(roster) => roster,
-            None if others.any(|flags| flags.has_roster) => responses.configured,
-            // No server is known to have served, so this may be the first start.
-            None => return Coverage::Covered,
-        };
-
         let flags_of = |sid| match sid == responses.my_id {
             true => Some(self.flags()),
             false => (responses.flags_of)(sid),
         };
-        let is_witness = |sid| flags_of(sid).is_some_and(|flags| !flags.is_blank);
+        let voters = responses.configured.voters().iter();
+        let responders = Vec::from_iter(voters.filter_map(|sid| flags_of(*sid)));
+        let has_served_before = self.roster.is_some() || responders.iter().any(|it| it.has_roster);
+        // Data among blank voters alone comes from a restore, or from a standalone server.
+        let has_used_witness = self.has_unconfirmed_data
+            && responders.iter().any(|flags| !flags.is_blank)
+            && !planted::is(Planted::DataLooksNew);
+        let looks_new = !has_served_before && !has_used_witness;
+        if looks_new || self.is_waived || planted::is(Planted::RosterIgnored) {
+            return Coverage::Covered;
+        }
+
         // Each list is tested by itself, because the negated joint rule would accept either one.
+        let roster = self.roster.as_ref().map(Roster::verifier);
+        let list = roster.as_ref().unwrap_or(responses.configured);
+        let is_witness = |sid| flags_of(sid).is_some_and(|flags| !flags.is_blank);
         let mut lists = [Some(list), responses.pending].into_iter().flatten();
         let Some(uncovered) = lists.find(|list| list.is_quorum(|sid| !is_witness(sid))) else {
             return Coverage::Covered;
         };
 
+        // Once all voters respond, only a restarted server waits, for volumes that may not be
+        // mounted. A running one may lose the last copy with its pod, and without any roster, the
+        // operator has put one server's files beside empty ones.
         let others = uncovered.voters().iter().filter(|sid| !is_witness(**sid));
         let (blank, absent): (Vec<_>, Vec<_>) = others.partition(|sid| flags_of(**sid).is_some());
-        if self.has_served && absent.is_empty() {
+        if (self.has_served || !has_served_before) && absent.is_empty() {
             return Coverage::Survivor;
         }
-        Coverage::Missing(MissingWitnesses { absent, blank })
+
+        Coverage::Missing(MissingWitnesses {
+            is_quorum_absent: uncovered.is_quorum(|sid| absent.contains(&sid)),
+            absent,
+            blank,
+        })
     }
 }
 
@@ -125,43 +137,6 @@ impl Coverage {
             Self::Covered | Self::Survivor => None,
         }
     }
-}
-
-impl fmt::Display for MissingWitnesses {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut causes = Vec::new();
-        let mut steps = Vec::new();
-        if !self.absent.is_empty() {
-            let servers = name_servers(&self.absent);
-            causes.push(format!("there is no vote from {servers}"));
-            steps.push(format!(
-                "start {servers} and check the server lines in zoo.cfg"
-            ));
-        }
-        if !self.blank.is_empty() {
-            let servers = name_servers(&self.blank);
-            causes.push(format!(
-                "the data of {servers} is empty, restored or incomplete"
-            ));
-            steps.push(format!("check the volumes of {servers}"));
-        }
-
-        write!(
-            f,
-            "waiting for voters that may have acknowledged writes: {}. First {}. If that does not \
-             help, stop each server that has data and run `zkd data keep` there. That gives up \
-             the writes that only the missing voters had. To continue with restored data instead, \
-             restore the other servers too",
-            causes.join(", and "),
-            steps.join(", and ")
-        )
-    }
-}
-
-fn name_servers(sids: &[ServerId]) -> String {
-    let noun = if sids.len() == 1 { "server" } else { "servers" };
-    let sids: Vec<_> = sids.iter().map(ServerId::to_string).collect();
-    format!("{noun} {}", sids.join(", "))
 }
 
 #[cfg(test)]

@@ -18,7 +18,8 @@ fn served_under(view: &View) -> CoverageRule {
     }
 }
 
-/// `others` has a letter for each server from 2 on: witness, blank, or `-` for no response.
+/// `others` has a letter for each server from 2 on: witness, blank, `c` for a witness
+/// whose files were copied, or `-` for no response.
 fn check(rule: &CoverageRule, lists: (&View, Option<&View>), others: &str) -> Coverage {
     let flags_of = |sid: ServerId| {
         let letter = others.chars().nth((sid.0 as usize).checked_sub(2)?)?;
@@ -105,16 +106,32 @@ fn only_a_running_server_continues_with_blank_voters_and_only_with_all() {
 }
 
 #[test]
-fn the_message_names_the_voters_and_the_remedy() {
+fn data_without_any_roster_needs_a_covered_list_or_all_voters() {
     let three = view(1..=3, "");
-    let missing = check(&served_under(&three), (&three, None), "b-").into_missing();
-    let text = missing.unwrap().to_string();
-    for part in [
-        "no vote from server 3",
-        "data of server 2",
-        "`zkd data keep`",
+    for (is_blank, has_unconfirmed_data, others, waits) in [
+        (false, true, "b-", true),
+        (true, true, "c-", true),
+        (false, true, "c-", false),
+        (false, true, "bb", false),
+        (true, true, "b-", false),
+        (false, false, "b-", false),
     ] {
-        assert!(text.contains(part), "{text}");
+        let rule = CoverageRule {
+            is_blank,
+            has_unconfirmed_data,
+            ..CoverageRule::default()
+        };
+        let coverage = check(&rule, (&three, None), others);
+        assert_eq!(must_wait(coverage), waits, "{rule:?} {others}");
+    }
+}
+
+#[test]
+fn absent_voters_are_a_quorum_only_of_a_list_that_has_changed() {
+    let rule = served_under(&view(1..=3, ""));
+    for (configured, others, is_quorum) in [(1..=3, "b-", false), (1..=1, "--", true)] {
+        let missing = check(&rule, (&view(configured, ""), None), others).into_missing();
+        assert_eq!(missing.unwrap().is_quorum_absent, is_quorum);
     }
 }
 

@@ -4,6 +4,8 @@
 //! the feed is closed with one warning. While the pipe is full, events are dropped. In both cases
 //! the server keeps serving.
 
+mod repeats;
+
 use std::fmt;
 use std::fs::File;
 use std::io::Write;
@@ -16,6 +18,7 @@ use zkd_proto::event::{FeedLine, FeedTarget, PeerEvent, ServerState, SyncMode};
 use zkd_proto::log::{debug, error, info, warn};
 use zkd_state::metrics::{EventMeter, Metrics};
 
+use self::repeats::RepeatFilter;
 use crate::os::clock::monotonic_us;
 
 /// Time to wait for a full feed to become writable, in ms. After one such wait, the server does not
@@ -33,6 +36,7 @@ pub(crate) struct EventLog {
     metrics: Arc<Metrics>,
     /// True if the server has a client port.
     has_client_port: bool,
+    repeats: RepeatFilter,
 }
 
 impl EventLog {
@@ -60,6 +64,7 @@ impl EventLog {
             meter: EventMeter::new(sid),
             metrics,
             has_client_port: true,
+            repeats: RepeatFilter::default(),
         })
     }
 
@@ -82,7 +87,7 @@ impl EventLog {
     /// Logs an event, updates the metrics, and writes the event to the feed.
     pub(crate) fn emit(&mut self, event: PeerEvent) {
         let t_us = monotonic_us();
-        log_event(&event, self.has_client_port);
+        (self.repeats).pass(&event, t_us, |event| log_event(event, self.has_client_port));
         self.meter.record(&event, t_us, &self.metrics);
 
         let Some(out) = &mut self.feed_file else {
