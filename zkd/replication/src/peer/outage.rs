@@ -84,6 +84,8 @@ impl QuorumPeer {
             epoch_to_exceed: Epoch(core.outage.accepted_epoch.0 + SKIPPED_EPOCHS),
         });
 
+        core.end_wait();
+
         let reason = "the operator has run `zkd recover`";
         match &mut self.role {
             Role::Leading(role) => role.zab.resign(reason),
@@ -100,13 +102,7 @@ impl QuorumPeer {
             Role::Leading(role) if role.zab.is_in_discovery() => {
                 role.zab.missing_witnesses().map(ElectionWait::Witnesses)
             }
-            _ => {
-                if self.core.outage.wait.take().is_some() {
-                    self.core.outage.report_at = None;
-                    self.core.server.data_status().members().own.wait = None;
-                }
-                return;
-            }
+            _ => return self.core.end_wait(),
         };
 
         // The voters give up on a candidate that does not lead, and start further rounds. The wait
@@ -146,6 +142,13 @@ impl PeerCore {
             && (vote.peer_epoch, vote.zxid) > self.outage.history
         {
             self.cancel_recovery();
+        }
+    }
+
+    fn end_wait(&mut self) {
+        if self.outage.wait.take().is_some() {
+            self.outage.report_at = None;
+            self.server.data_status().members().own.wait = None;
         }
     }
 
