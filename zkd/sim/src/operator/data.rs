@@ -13,7 +13,7 @@ use crate::Violation;
 use crate::check::HistoryPoint;
 use crate::data_faults::is_data_file;
 use crate::faults::Directions;
-use crate::profile::RunProfile;
+use crate::profile::{LogPlace, RunProfile};
 use crate::server::SimServer;
 use crate::storage::{DroppedFiles, Job};
 use crate::world::{Event, World};
@@ -122,6 +122,14 @@ impl World {
         {
             return StepOutcome::Blocked(Task::Restore(method, backup));
         }
+
+        // A snapshot alone, copied beside a new log volume, rightly looks like lost logs.
+        let has_logs = storage::log_names(&backup.files).is_ok_and(|names| !names.is_empty());
+        let may_lack_logs = !has_logs && self.profile.log_place == LogPlace::DisposableVolume;
+        let method = match method {
+            RestoreMethod::CopyFiles if may_lack_logs => RestoreMethod::AllServers,
+            method => method,
+        };
 
         let stale = (method == RestoreMethod::AllButOne).then(|| self.any_voter());
         let name = (method == RestoreMethod::NewEnsemble).then(|| self.now_us.to_string());
