@@ -138,8 +138,6 @@ fn keep_ends_the_wait_and_the_intact_server_keeps_its_writes() {
 fn a_server_keeps_its_writes_after_the_others_have_elected_twice() {
     let mut nodes = lagging_empty_and_intact();
     zkd(&nodes[0], "data keep", 0);
-    // The new history must not reuse the lost zxids.
-    fs::write(nodes[0].version_dir().join("acceptedEpoch"), "9").unwrap();
     start(&mut nodes[..2]);
     nodes[0].await_log("Snapshot taken");
     create(&nodes[0], "/other");

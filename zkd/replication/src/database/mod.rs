@@ -180,7 +180,8 @@ impl<D: Disk> Database<D> {
                 .map(|origin| Zxid(origin.zxid)),
             has_apache_data: past.has_apache_data && is_member,
             committed: past.committed.filter(|_| is_member),
-            kept_at: files.record.kept_at,
+            is_kept: files.record.kept_at == Some(recovered.last_zxid),
+            has_standalone_writes: false,
             trusts_damaged: settings.trusts_damaged,
         };
         let mut database = Self {
@@ -195,10 +196,7 @@ impl<D: Disk> Database<D> {
         database.track_standalone_operation(is_member, stored_epoch);
         if is_member {
             database.protect_writes()?;
-            // No other voter can have a later version of a standalone server's writes.
-            if database.files.record.standalone_since.is_some() {
-                database.voter.kept_at = Some(database.recovered.last_zxid);
-            }
+            database.voter.has_standalone_writes = database.files.record.standalone_since.is_some();
         }
         if database.report.reason == DataReason::Intact {
             database.files.keep_clean_stop(database.recovered.last_zxid);

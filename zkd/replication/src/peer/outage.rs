@@ -18,10 +18,15 @@ use crate::zab::History;
 /// Time in ms after which a wait is published. In an ordinary start, a blank voter may respond just
 /// before the last witness.
 const WAIT_REPORT_DELAY_MS: u64 = 1_000;
-/// Number of epochs that `zkd recover` skips. The missing voters may have established later epochs
-/// than any responder knows. One that returned with such an epoch would win the next election, and
-/// erase the new writes.
+/// More epochs than the missing voters can plausibly have used without this server.
 const SKIPPED_EPOCHS: i64 = 1_000;
+
+/// Returns the epoch that a server must exceed to lead without the voters that it would wait for.
+/// They may know later epochs than its `accepted` one. A voter that returned with such an epoch
+/// would win the next election and erase the new writes, or mistake them for its own.
+fn skip_epochs(accepted: Epoch) -> Epoch {
+    Epoch(accepted.0 + SKIPPED_EPOCHS)
+}
 
 /// What this server waits for, and the operator's decision to wait no longer.
 #[derive(Default)]
@@ -35,6 +40,8 @@ pub(super) struct OutageState {
     /// `acceptedEpoch` at that time.
     accepted_epoch: Epoch,
     recovery: Option<Recovery>,
+    /// The epoch to exceed after `zkd data keep`.
+    kept_epoch: Option<Epoch>,
 }
 
 /// The permission to lead without the missing witnesses.
@@ -53,14 +60,20 @@ impl OutageState {
         self.recovery.is_some()
     }
 
-    /// Returns the epoch that this server must exceed if it leads because of `zkd recover`.
+    /// Returns the epoch that this server must exceed if it leads by the operator's decision.
     pub(super) fn recovery_epoch(&self) -> Option<Epoch> {
         let epoch = self.recovery.as_ref().map(|it| it.epoch_to_exceed);
-        epoch.filter(|_| !planted::is(Planted::RecoveryReusesEpoch))
+        (epoch.or(self.kept_epoch)).filter(|_| !planted::is(Planted::RecoveryReusesEpoch))
     }
 
-    pub(super) fn end_recovery(&mut self) {
-        self.recovery = None;
+    /// Records that `zkd data keep` has chosen this server's history, with this `acceptedEpoch`.
+    pub(super) fn record_keep(&mut self, accepted: Epoch) {
+        self.kept_epoch = Some(skip_epochs(accepted));
+    }
+
+    /// Ends the effect of the operator's decisions, because this server serves.
+    pub(super) fn end(&mut self) {
+        (self.recovery, self.kept_epoch) = (None, None);
     }
 }
 
@@ -81,7 +94,7 @@ impl QuorumPeer {
         );
         core.outage.recovery = Some(Recovery {
             until: now.instant + core.config.tick_time_ms * u64::from(core.config.init_limit),
-            epoch_to_exceed: Epoch(core.outage.accepted_epoch.0 + SKIPPED_EPOCHS),
+            epoch_to_exceed: skip_epochs(core.outage.accepted_epoch),
         });
 
         core.end_wait();
@@ -153,7 +166,7 @@ impl PeerCore {
     }
 
     fn cancel_recovery(&mut self) {
-        self.outage.end_recovery();
+        self.outage.recovery = None;
         let rule = self.current_coverage_rule();
         if let Some(election) = &mut self.election {
             election.set_coverage_rule(rule);

@@ -7,7 +7,7 @@ use zkd_proto::ids::{Epoch, Zxid};
 use zkd_state::data_state::{VoterRecord, has_no_client_changes};
 use zkd_state::quorum::{CoverageRule, Roster, View};
 
-use super::{HistoryDefect, PeerCore, QuorumPeer};
+use super::{HistoryDefect, PeerCore, QuorumPeer, Role};
 use crate::zab::History;
 
 /// This server's past, as elections and learner synchronization need it.
@@ -16,8 +16,8 @@ pub(super) struct VoterPast {
     /// The rule as of the start of the current role, without the effect of `zkd recover`.
     rule: CoverageRule,
     restored_epoch: Option<Epoch>,
-    /// See [`VoterRecord::kept_at`].
-    kept_at: Option<Zxid>,
+    /// True if the operator has chosen the history with which the server has started.
+    is_chosen: bool,
 }
 
 impl VoterPast {
@@ -34,7 +34,12 @@ impl QuorumPeer {
         core.new_ensemble_zxid = record.new_ensemble_zxid;
         core.server.set_apache_data(record.has_apache_data);
         core.past.restored_epoch = record.restored_epoch;
-        core.past.kept_at = record.kept_at;
+        core.past.is_chosen = record.is_kept || record.has_standalone_writes;
+        if let Role::Looking(looking) = &self.role
+            && record.is_kept
+        {
+            core.outage.record_keep(looking.history.accepted_epoch);
+        }
         core.past.rule.is_waived = record.trusts_damaged;
         core.past.rule.roster = record.roster;
         core.server.data_status().set_committed(record.committed);
@@ -49,8 +54,8 @@ impl PeerCore {
         let past = &mut self.past;
         let epoch = history.current_epoch;
         past.rule.is_blank = epoch <= Epoch(0) || past.is_restored(epoch);
-        past.rule.has_unconfirmed_data = past.kept_at != Some(history.last_zxid)
-            && !has_no_client_changes(&self.server.tree().read());
+        past.rule.has_unconfirmed_data =
+            !past.is_chosen && !has_no_client_changes(&self.server.tree().read());
         self.current_coverage_rule()
     }
 
@@ -63,7 +68,7 @@ impl PeerCore {
 
     /// Records that this server starts to serve under the member list `view`.
     pub(super) fn record_service_under(&mut self, view: &View) {
-        self.outage.end_recovery();
+        self.outage.end();
         self.past.restored_epoch = None;
         let rule = &mut self.past.rule;
         rule.is_blank = false;

@@ -165,8 +165,10 @@ pub struct VoterRecord {
     pub has_apache_data: bool,
     /// The newest transaction of the history that is known to be committed.
     pub committed: Option<Zxid>,
-    /// The last zxid of a history that `zkd data keep` has accepted, or that ends with standalone writes.
-    pub kept_at: Option<Zxid>,
+    /// True if `zkd data keep` has accepted the history as it is.
+    pub is_kept: bool,
+    /// True if the history ends with a standalone server's writes, which no other voter continues.
+    pub has_standalone_writes: bool,
     /// `history.trust.damaged`, with which the server waits for no witness and protects no write.
     pub trusts_damaged: bool,
 }
