@@ -37,7 +37,8 @@ def has_admin_server(kind):
 
 
 def get(server, path):
-    with urllib.request.urlopen(f"http://{server.host}:{ADMIN_PORT}{path}", timeout=20) as page:
+    request = urllib.request.Request(f"http://{server.host}:{ADMIN_PORT}{path}", headers={"Authorization": "digest super:test"})
+    with urllib.request.urlopen(request, timeout=20) as page:
         return page.read().decode()
 
 

@@ -262,10 +262,13 @@ fn admin_responses_match_transcripts() {
     for (name, config, status) in servers() {
         let mut transcript = String::new();
         for command in admin::Command::ALL {
-            use admin::Command::{Monitor, SystemProperties};
-            // These two commands return the same data as `mntr` and `zkd check`, which have their
-            // own tests.
-            if command.requires_auth() || matches!(command, Monitor | SystemProperties) {
+            use admin::Command::{Monitor, Restore, ShedConnections, Snapshot, SystemProperties};
+            // The first three need I/O. The others return the same data as `mntr` and `zkd check`,
+            // which have their own tests.
+            if matches!(
+                command,
+                Restore | ShedConnections | Snapshot | Monitor | SystemProperties
+            ) {
                 continue;
             }
             let initial = Some("tickTime=2000\n");

@@ -103,27 +103,74 @@ pub(crate) fn restore_on(host: &str, snapshot: &[u8]) -> HttpResponse {
 }
 
 #[test]
-fn the_initial_acl_authorizes_no_privileged_command() {
+fn no_acl_authorizes_a_privileged_command() {
     let mut node = Node::standalone("");
     enable_admin(&node, "");
     node.start();
-    let commands = [
+    let guest = "digest:guest:G7bjoqvCD2VP5i/ROXkMBjlIhdM=:cdrwa";
+    let acl = format!("{guest},ip:127.0.0.0/8:cdrwa,world:anyone:cdrwa");
+    let mut shell = std::process::Command::new(env!("CARGO_BIN_EXE_zkd"));
+    shell.args([
+        "cli",
+        "-server",
+        &node.address.client(),
+        "setAcl",
+        "/",
+        &acl,
+    ]);
+    assert!(shell.status().unwrap().success());
+
+    let listings = [
+        "GET dump",
+        "GET watches",
+        "GET wchc",
+        "GET watches_by_path",
+        "GET wchp",
+    ];
+    let others = [
         "GET snapshot",
         "GET top",
         "POST restore",
         "POST shed_connections",
         "POST end_session",
     ];
-    for command in commands {
-        for caller in ["ip", "digest any:one"] {
-            let line = command.replace(' ', " /commands/");
-            let headers = format!("Authorization: {caller}\r\n");
-            let response = http(&node.address.host, ADMIN_PORT, &line, &headers, b"");
-            assert_eq!(response.status, 403, "{command} as {caller}");
+    let send = |command: &str, headers: &str| {
+        let line = command.replace(' ', " /commands/");
+        http(&node.address.host, ADMIN_PORT, &line, headers, b"")
+    };
+    for command in listings.iter().chain(&others) {
+        for (headers, status) in [
+            ("", 401),
+            ("Authorization: ip\r\n", 403),
+            ("Authorization: digest guest:guest\r\n", 403),
+            ("Authorization: digest super:wrong\r\n", 403),
+        ] {
+            let response = send(command, headers);
+            assert_eq!(response.status, status, "{command} with {headers}");
             assert!(response.text().contains("superDigest"));
         }
     }
+
+    for command in listings {
+        assert!(send(command, SUPER).json()["error"].is_null(), "{command}");
+    }
     assert!(!snapshot_of(&node).is_empty());
+}
+
+#[test]
+fn a_rejection_gives_the_line_that_defines_a_super_user() {
+    let mut node = Node::standalone("skipACL=yes");
+    let host = node.address.host.clone();
+    let config = std::fs::read_to_string(node.config_file()).unwrap();
+    let admin = format!("admin.serverAddress={host}\nadmin.serverPort={ADMIN_PORT}");
+    let config = format!("{config}admin.enableServer=true\n{admin}\n");
+    std::fs::write(node.config_file(), config).unwrap();
+    node.start();
+
+    let response = http(&host, ADMIN_PORT, "GET /commands/snapshot", SUPER, b"");
+    assert_eq!(response.status, 403);
+    let line = "`DigestAuthenticationProvider.superDigest=super:DIGEST` to zoo.cfg";
+    assert!(response.text().contains(line), "{}", response.text());
 }
 
 #[test]

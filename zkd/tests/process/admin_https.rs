@@ -3,9 +3,6 @@
 
 use std::net::TcpStream;
 
-use zkd::jute::Writer;
-use zkd::record::data::{Acl, Id};
-use zkd::record::opcode::OpCode;
 use zkd_config::Config;
 use zkd_runtime::LocalTlsClient;
 
@@ -36,31 +33,15 @@ fn secure(node: &Node, line: &str, headers: &str) -> HttpResponse {
     exchange(connector.connect(dial(node)).unwrap(), line, headers, b"")
 }
 
-/// Sets the ACL of `/` so that only the given identity has access.
-fn restrict_root(node: &Node, scheme: &str, id: &str) {
-    let acl = Acl {
-        perms: 31,
-        id: Id {
-            scheme: Some(scheme.to_owned()),
-            id: Some(id.to_owned()),
-        },
-    };
-    let mut body = Vec::new();
-    let mut writer = Writer::new(&mut body);
-    writer.string("/");
-    writer.vector(Some(&[acl]));
-    writer.int(-1);
-    let response = node.connect().call(OpCode::SetAcl, &body).unwrap();
-    assert_eq!(response.err, 0);
-}
-
 #[test]
 fn force_https_rejects_http_and_authenticates_by_certificate() {
     let mut node = Node::standalone("");
-    let settings = "admin.forceHttps=true\nadmin.needClientAuth=true\n";
+    let settings = format!(
+        "admin.forceHttps=true\nadmin.needClientAuth=true\nX509AuthenticationProvider.superUser={}\n",
+        SUBJECT.replace('\\', "\\\\")
+    );
     enable_admin(&node, &format!("{settings}{}", store_config("ssl.quorum.")));
     node.start();
-    restrict_root(&node, "x509", SUBJECT);
     let ready = "GET /ready";
     assert_eq!(secure(&node, ready, "").status, 200);
     let rejected = plain(&node, ready, "");
@@ -77,23 +58,21 @@ fn http_and_https_on_one_port_behind_a_proxy() {
     let keys = "admin.portUnification=true\nIPAuthenticationProvider.usexforwardedfor=true\n";
     enable_admin(&node, &format!("{keys}{}", store_config("ssl.quorum.")));
     node.start();
-    restrict_root(&node, "ip", "10.1.2.3");
     for send in [plain, secure] {
-        for (forwarded, status) in [
-            ("", 403),
-            ("X-Forwarded-For: 10.1.2.3, 10.0.0.1\r\n", 403),
-            ("X-Forwarded-For: 10.1.2.3\r\nX-Forwarded-For: me\r\n", 401),
-            ("X-Forwarded-For: me, 10.1.2.3\r\n", 200),
+        for (headers, status) in [
+            ("Authorization: ip\r\n", 403),
+            (
+                "Authorization: ip\r\nX-Forwarded-For: me, 10.1.2.3\r\n",
+                403,
+            ),
+            (
+                "Authorization: ip\r\nX-Forwarded-For: 10.1.2.3\r\nX-Forwarded-For: me\r\n",
+                401,
+            ),
+            ("Authorization: digest super:test\r\n", 200),
         ] {
-            let headers = format!("Authorization: ip\r\n{forwarded}");
-            let response = send(&node, SNAPSHOT, &headers);
-            // Status 429 is the rate limit (one request per millisecond), and counts as success.
-            let actual = if response.status == 429 {
-                200
-            } else {
-                response.status
-            };
-            assert_eq!(actual, status, "{forwarded}");
+            let response = send(&node, "GET /commands/dump", headers);
+            assert_eq!(response.status, status, "{headers}");
         }
     }
     // The server requested no client certificate.

@@ -79,7 +79,7 @@ fn top_works_without_configuration_and_escapes_paths() {
 }
 
 #[test]
-fn the_admin_server_requires_all_permissions_on_the_root() {
+fn the_admin_server_requires_a_super_user() {
     let mut node = Node::standalone("admin.enableLocalSocket=false\n");
     enable_admin(&node, "");
     node.start();
@@ -89,14 +89,12 @@ fn the_admin_server_requires_all_permissions_on_the_root() {
     );
     assert_eq!(top_json(&[&address]).0, Some(4));
     assert_eq!(top_json(&[&url]).0, Some(1));
-    let set_acl = zkd(&["cli", "-server", &address, "setAcl", "/", "world:anyone:r"]);
-    assert_eq!(set_acl.0, Some(0));
     let mut client = node.connect();
     let session = client.session.to_string();
     for command in [&["top", &url][..], &["end-session", &session, &url]] {
         let (code, stdout, errors) = zkd(command);
         assert_eq!((code, stdout.as_str()), (Some(1), ""));
-        assert!(errors.contains("Not authorized"), "{errors}");
+        assert!(errors.contains("requires a super user"), "{errors}");
     }
     client.sync("/");
     assert_eq!(
@@ -106,14 +104,14 @@ fn the_admin_server_requires_all_permissions_on_the_root() {
 }
 
 #[test]
-fn the_initial_acl_does_not_authorize_ending_a_session() {
+fn ending_a_session_over_http_requires_a_super_user() {
     let mut node = Node::standalone(SHORT_SESSIONS);
     enable_admin(&node, "");
     node.start();
     let url = format!("http://{}:{ADMIN_PORT}", node.address.host);
     let (code, _, errors) = zkd(&["end-session", "0x77", &url]);
     assert!(
-        code == Some(1) && errors.contains("world:anyone"),
+        code == Some(1) && errors.contains("--authorization"),
         "{errors}"
     );
     let as_super = ["--authorization", "digest super:test"];

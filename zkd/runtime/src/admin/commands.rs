@@ -1,7 +1,7 @@
 //! The admin server: Apache ZooKeeper's admin commands, and the probes `/live` and `/ready`.
 //!
-//! Invariant: a command that changes state or exports all data requires all permissions on `/`.
-//! Those of `world:anyone` do not count, because the initial ACL gives them to every caller.
+//! Invariant: a command that bypasses ACLs requires a super user of the configuration. No ACL can
+//! grant that right, because a client that finds a znode open can write any ACL.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,10 +11,11 @@ use hyper::header::AUTHORIZATION;
 use hyper::{Method, Response, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use zkd_config::DigestAlgorithm;
 use zkd_proto::log;
 use zkd_proto::prng::Prng;
-use zkd_proto::record::data::{Id, perms};
-use zkd_state::auth::{self, ParsedAcl};
+use zkd_proto::record::data::Id;
+use zkd_state::auth;
 
 use super::backup;
 use super::body::Body;
@@ -34,11 +35,6 @@ const BODY_MAX: usize = 64 << 10;
 
 /// Apache's error text while the server is not serving clients.
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests";
-
-/// Error text for a caller that lacks a permission. It starts with Apache's.
-const NOT_AUTHORIZED: &str = "Not authorized (the permissions of world:anyone do not count): set \
-    DigestAuthenticationProvider.superDigest and send that user's password, or give the caller's \
-    identity the permissions cdrwa in the ACL of /";
 
 /// HTTP handler of the admin port.
 pub(super) struct AdminServer {
@@ -265,40 +261,30 @@ impl AdminServer {
         })
     }
 
-    /// Checks that the requester has all permissions on `/`, and returns its identities.
+    /// Checks that the requester is a super user, and returns its identities. The error texts start
+    /// with Apache's.
     fn authorize(&self, request: &HttpRequest) -> Result<Vec<Id>, (StatusCode, String)> {
-        let header = request.inner.headers().get(AUTHORIZATION);
-        let Some(header) = header else {
-            let error = "Auth info is missing for the command";
-            return Err((StatusCode::UNAUTHORIZED, error.to_owned()));
+        let reject = |status, cause: &str| {
+            let advice = super_user_advice(&self.status.server.options().auth);
+            let error = format!("{cause}; the command requires a super user: {advice}");
+            (status, error)
         };
 
-        let server = &self.status.server;
-        let ids = self
-            .authenticate_header(header.as_bytes(), request)
-            .map_err(|reason| {
-                self.status.metrics.auth_failed_count.increment();
-                (
-                    StatusCode::UNAUTHORIZED,
-                    format!("Not authenticated: {reason}"),
-                )
-            })?;
+        let Some(header) = request.inner.headers().get(AUTHORIZATION) else {
+            let cause = "Auth info is missing for the command";
+            return Err(reject(StatusCode::UNAUTHORIZED, cause));
+        };
+        let ids = self.authenticate_header(header.as_bytes(), request);
+        let ids = ids.map_err(|reason| {
+            self.status.metrics.auth_failed_count.increment();
+            let cause = format!("Not authenticated: {reason}");
+            reject(StatusCode::UNAUTHORIZED, &cause)
+        })?;
 
-        let tree = server.tree().read();
-        let acl = tree.node("/").map(|root| root.acl().to_vec());
-        let mut acl = acl.unwrap_or_default();
-        acl.retain(|entry| entry.id.scheme.as_deref() != Some("world"));
-        let acl = ParsedAcl::new(acl);
-
-        let mut bits = (0..5)
-            .map(|bit| 1 << bit)
-            .filter(|bit| perms::ALL & bit != 0);
-        let options = &server.options().auth;
-        if bits.all(|bit| options.permits_or_skips_acl(&acl, bit, &ids)) {
-            Ok(ids)
-        } else {
-            Err((StatusCode::FORBIDDEN, NOT_AUTHORIZED.to_owned()))
+        if !ids.iter().any(|id| id.scheme.as_deref() == Some("super")) {
+            return Err(reject(StatusCode::FORBIDDEN, "Not authorized"));
         }
+        Ok(ids)
     }
 
     /// Authenticates the requester from an `Authorization` header such as `digest user:password`,
@@ -390,6 +376,36 @@ impl AdminServer {
         response["percentage_requested"] = json!(percentage);
         json_response(StatusCode::OK, &response)
     }
+}
+
+/// Describes how a caller becomes a super user. It never advises replacing an existing one, whose
+/// password other jobs may use.
+fn super_user_advice(config: &auth::AuthConfig) -> String {
+    const KEY: &str = "DigestAuthenticationProvider.superDigest";
+    const HEADER: &str = "send the header `Authorization: digest super:PASSWORD`";
+
+    if config.super_digest.is_some() {
+        return format!("{HEADER}, with the user and the password that {KEY} stands for");
+    }
+    let hash = match config.digest_algorithm {
+        DigestAlgorithm::Md5 => "md5",
+        DigestAlgorithm::Sha1 => "sha1",
+        DigestAlgorithm::Sha224 => "sha224",
+        DigestAlgorithm::Sha256 => "sha256",
+        DigestAlgorithm::Sha384 => "sha384",
+        DigestAlgorithm::Sha512 => "sha512",
+        DigestAlgorithm::Sha512_224 => "sha512-224",
+        DigestAlgorithm::Sha512_256 => "sha512-256",
+        DigestAlgorithm::Sha3_224 => "sha3-224",
+        DigestAlgorithm::Sha3_256 => "sha3-256",
+        DigestAlgorithm::Sha3_384 => "sha3-384",
+        DigestAlgorithm::Sha3_512 => "sha3-512",
+    };
+    format!(
+        "add the line `{KEY}=super:DIGEST` to zoo.cfg, where DIGEST is the output of `printf %s \
+         super:PASSWORD | openssl dgst -{hash} -binary | base64 -w0` for a secret PASSWORD; then \
+         restart the server, and {HEADER}"
+    )
 }
 
 fn pretty(value: &Value) -> String {

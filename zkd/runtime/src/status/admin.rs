@@ -109,10 +109,11 @@ impl Command {
         all.find(|command| command.names().contains(&name)).copied()
     }
 
-    /// Returns true if the command requires all permissions on the root znode.
+    /// Returns true if the command bypasses ACLs, and therefore requires a super user.
     #[must_use]
     pub fn requires_auth(self) -> bool {
-        matches!(self, Self::Restore | Self::ShedConnections | Self::Snapshot)
+        let lists_paths = matches!(self, Self::Dump | Self::Watches | Self::WatchesByPath);
+        lists_paths || matches!(self, Self::Restore | Self::ShedConnections | Self::Snapshot)
     }
 
     /// Returns true if the command uses POST. All others use GET.

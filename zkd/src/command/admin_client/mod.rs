@@ -32,16 +32,15 @@ const DEFAULT_COMMAND_PATH: &str = "/commands";
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Connection options")]
 pub(super) struct AdminArgs {
-    /// Authorization header for the admin server: ip, x509 or "digest USER:PASSWORD". The identity
-    /// needs all permissions on /; those of world:anyone do not count.
+    /// Authorization header of a super user, for the admin server: "digest USER:PASSWORD", or x509
+    /// for the client certificate.
     #[arg(
         long,
         value_name = "VALUE",
-        default_value = "ip",
         env = "ZKD_AUTHORIZATION",
         hide_env_values = true
     )]
-    authorization: String,
+    authorization: Option<String>,
 
     /// How long to wait for a server, such as 5s or 500ms.
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = parse_duration)]
@@ -152,7 +151,7 @@ pub(super) enum AdminError {
     TimedOut,
     #[error("failed to get a response: {0}")]
     Io(io::Error),
-    #[error("{0}; the command needs all permissions on /, see --authorization")]
+    #[error("{0}; --authorization sets that header")]
     Unauthorized(String),
     #[error("the server does not have this command: it is Apache ZooKeeper or an older zkd")]
     UnknownCommand,
@@ -210,7 +209,7 @@ pub(super) struct AdminRequest<'a> {
 /// Sender of admin commands, with its credentials.
 #[derive(Clone)]
 pub(super) struct AdminClient {
-    authorization: String,
+    authorization: Option<String>,
     timeout: Duration,
     /// If set, the admin port is never contacted without TLS.
     tls: Option<TlsClient>,
@@ -218,7 +217,7 @@ pub(super) struct AdminClient {
 
 impl AdminClient {
     pub(super) fn new(args: &AdminArgs) -> Result<Self, CommandError> {
-        if args.authorization.contains(char::is_control) {
+        if (args.authorization.as_ref()).is_some_and(|value| value.contains(char::is_control)) {
             let problem = "--authorization: the value contains a control character";
             return Err(CommandError::invalid(problem));
         }
@@ -247,14 +246,16 @@ impl AdminClient {
         let stream = self.connect(url);
         let stream = stream.map_err(|error| AdminError::Connect(url.authority(), error))?;
 
+        let authorization = self.authorization.as_ref();
+        let authorization = authorization.map(|value| format!("Authorization: {value}\r\n"));
         // With HTTP/1.0, the response is not chunked and ends with the connection.
         let head = format!(
-            "{} {}/{} HTTP/1.0\r\nHost: {}\r\nAuthorization: {}\r\nContent-Length: 0\r\n\r\n",
+            "{} {}/{} HTTP/1.0\r\nHost: {}\r\n{}Content-Length: 0\r\n\r\n",
             request.method,
             url.path,
             request.command,
             url.authority(),
-            self.authorization
+            authorization.unwrap_or_default()
         );
         stream.set_read_timeout(Some(read_timeout))?;
         let response = match &self.tls {
