@@ -47,6 +47,15 @@ groups:
         annotations:
           summary: >-
             {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its soft memory limit
+      # A server purges to keep more than this free. Lower the threshold for volumes below 1 GB.
+      - alert: ZkdDiskNearlyFull
+        expr: zkd_disk_free_bytes < 128 * 1024 * 1024
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }} is running out of space in {{ $labels.dir }}
       # Despite its name, quorum_size is the number of voters.
       - alert: ZkdFollowerMissing
         expr: synced_followers < quorum_size - 1

@@ -87,6 +87,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: zkd_disk_free_bytes{instance="bad", dir="dataLogDir"}
+        values: 130000000x30
+      - series: zkd_disk_free_bytes{instance="good", dir="dataLogDir"}
+        values: 140000000x30
+    alert_rule_test:
+      - alertname: ZkdDiskNearlyFull
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: "warning", instance: "bad", dir: "dataLogDir"}
+            exp_annotations:
+              summary: "bad is running out of space in dataLogDir"
+
+  - interval: 1m
+    input_series:
       - series: synced_followers{instance="bad"}
         values: 3x30
       - series: synced_followers{instance="good"}

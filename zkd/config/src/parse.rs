@@ -543,8 +543,8 @@ impl ConfigBuilder {
             (
                 config.never_purges,
                 "autopurge.purgeInterval",
-                "old snapshots and transaction logs are never removed and will fill the disk; \
-                 autopurge.purgeInterval=1 removes them hourly",
+                "autopurge.purgeInterval=0 turns purging off, even on a nearly full disk; the server \
+                 stops when its disk is full, unless another job removes old files",
             ),
         ];
 

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use clap::Args;
 use zkd::error::ExitStatus;
 use zkd_replication::storage::{self, Dir, Disk, ReadOnlyDisk, StorageError};
+use zkd_runtime::expired_discarded_dirs;
 
 use super::data_target::{DataTarget, has_logs};
 use super::{CommandError, print, print_stderr};
@@ -72,6 +73,7 @@ fn purge(args: &PurgeArgs) -> Result<ExitStatus, CommandError> {
         ExitStatus::Success,
     );
     storage::purge(&disk, keep).map_err(|error| target.owner.explain(error))?;
+    remove_expired_dirs(&disk).map_err(|error| target.owner.explain(error))?;
     Ok(status)
 }
 
@@ -84,12 +86,25 @@ fn purge_unlocked(disk: &ReadOnlyDisk, keep: usize) -> Result<String, StorageErr
             remove_if_present(disk.path(*dir, &format!("synced.{zxid}")))?;
         }
     }
-    Ok(format_listing(disk, &files, "Removing"))
+    let listing = format_listing(disk, &files, "Removing");
+    remove_expired_dirs(disk)?;
+    Ok(listing)
 }
 
-/// Deletes a file, which the server's own purge may have deleted already.
+fn remove_expired_dirs(disk: &impl Disk) -> Result<(), StorageError> {
+    expired_discarded_dirs(disk)
+        .into_iter()
+        .try_for_each(remove_if_present)
+}
+
+/// Deletes a file or a directory, which the server's own purge may have deleted already.
 fn remove_if_present(path: PathBuf) -> Result<(), StorageError> {
-    match fs::remove_file(&path) {
+    let remove = if path.is_dir() {
+        fs::remove_dir_all
+    } else {
+        fs::remove_file
+    };
+    match remove(path.clone()) {
         Err(source) if source.kind() != ErrorKind::NotFound => Err(StorageError::Io {
             action: "remove",
             path,
@@ -105,9 +120,9 @@ fn list_purgeable<D: Disk>(disk: &D, keep: usize, verb: &str) -> Result<String, 
 
 fn format_listing<D: Disk>(disk: &D, files: &[(Dir, String)], verb: &str) -> String {
     let mut text = String::new();
-    for (dir, name) in files {
-        writeln!(text, "{verb} {}", disk.path(*dir, name).display())
-            .expect("writing to a String cannot fail");
+    let paths = files.iter().map(|(dir, name)| disk.path(*dir, name));
+    for path in paths.chain(expired_discarded_dirs(disk)) {
+        writeln!(text, "{verb} {}", path.display()).expect("writing to a String cannot fail");
     }
     if text.is_empty() {
         "Nothing to remove\n".clone_into(&mut text);

@@ -14,6 +14,7 @@ mod client;
 mod crash;
 mod data_state;
 mod diagnostics;
+mod disk_space;
 mod ensemble;
 mod file_pattern;
 mod forgetful_voters;

@@ -11,9 +11,10 @@ use zkd::event::{PeerEvent, SyncMode};
 use zkd::jute::Record;
 use zkd::record::opcode::OpCode;
 use zkd::record::proto::SetDataRequest;
+use zkd_proto::prng::Prng;
 
 use crate::admin::{enable_admin, exchange};
-use crate::client::Client;
+use crate::client::{Client, create_body};
 use crate::harness::{ADMIN_PORT, CLIENT_PORT, Ensemble, Node, WAIT_TIMEOUT, retry};
 
 const MIB: usize = 1 << 20;
@@ -191,6 +192,41 @@ fn a_restore_that_does_not_fit_beside_the_tree_is_rejected() {
     assert_eq!(response.status, 413, "{}", response.text());
     assert_within_limit(&node, "restore");
     assert!(node.connect().get("/0").is_some());
+}
+
+/// Sends creates, `depth` at a time, until one is rejected. Returns the number of znodes.
+fn fill_pipelined(node: &Node, client: &mut Client, data: &[u8], depth: usize) -> usize {
+    for sent in (0..).step_by(depth) {
+        let codes: Result<Vec<_>, std::io::Error> = (|| {
+            for number in sent..sent + depth {
+                client.send(OpCode::Create, &create_body(&format!("/{number}"), data, 0))?;
+            }
+            (0..depth).map(|_| Ok(client.receive()?.err)).collect()
+        })();
+        let codes = codes.unwrap_or_else(|error| panic!("{error}: {}", node.log()));
+        if let Some(index) = codes.iter().position(|code| *code != 0) {
+            assert_eq!(codes[index], QUOTA_EXCEEDED);
+            return sent + index;
+        }
+    }
+    unreachable!("the range is endless")
+}
+
+#[test]
+fn a_resource_limit_rejects_creates_of_any_size_and_rate_before_an_allocation_fails() {
+    let mut prng = Prng::new(1);
+    for size_log2 in [11, 15, 19] {
+        let size = prng.between(1 << size_log2, 1_000_000.min(2 << size_log2)) as usize;
+        let depth = prng.between(1, 200) as usize;
+        let mut node = Node::standalone("forceSync=no");
+        node.spawn_after("ulimit -c 0 && ulimit -d 65536");
+        node.await_serving();
+
+        let mut client = node.connect();
+        let count = fill_pipelined(&node, &mut client, &vec![1; size], depth);
+        assert!(count * size > 8 * MIB, "{count} znodes of {size} bytes");
+        assert!(client.get("/0").is_some());
+    }
 }
 
 #[test]

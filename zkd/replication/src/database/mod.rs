@@ -28,11 +28,10 @@ pub use self::upkeep::{
     COMMIT_WAIT_MAX_MS, FILE_CHECK_INTERVAL_MS, SNAPSHOT_RETRY_MS, SnapshotActivity, SnapshotPlan,
     Upkeep,
 };
-use crate::storage::offline::list_snapshots;
 use crate::storage::salvage::{self, ReadMode};
 use crate::storage::{
-    Dir, Disk, DiskFile, IntegrityError, RecoveredData, RecoveryNote, Storage, StorageError,
-    StorageOptions, purge, purge_for_space,
+    Dir, Disk, IntegrityError, RecoveredData, RecoveryNote, Storage, StorageError, StorageOptions,
+    purge,
 };
 
 /// The directories of one server.
@@ -308,14 +307,8 @@ pub fn purge_if_full<D: Disk>(
         return false;
     };
 
-    let disk = &dirs.disk;
-    let newest = list_snapshots(disk).unwrap_or_default().pop();
-    let newest_bytes = newest.and_then(|(_, name)| disk.open(Dir::Snap, &name).ok()?.size().ok());
-    let mut removed = purge_for_space(disk, count, newest_bytes.unwrap_or(0)).unwrap_or_default();
-    if removed.is_empty() {
-        // The free space of the volume does not show a user's quota.
-        removed = purge(disk, count).unwrap_or_default();
-    }
+    // A start on a volume that is known to be full has purged already, so a quota has run out.
+    let removed = purge(&dirs.disk, count).unwrap_or_default();
     log::warn!("{error}; purged {} old files", removed.len());
     !removed.is_empty()
 }

@@ -390,8 +390,8 @@ fn refresh_floor<D: Disk>(storage: &mut Storage<D>) {
 
 fn warn_of_deletion(disk: &impl Disk, dir: Dir, name: &str) {
     log::warn!(
-        "{} was deleted, but a restart would need it; taking a new snapshot. Check the job that \
-         removes old files, or use autopurge.purgeInterval",
+        "{} was deleted, but a restart would need it; taking a new snapshot. Correct the job that \
+         removes old files; `zkd purge --online` keeps those that are needed",
         disk.path(dir, name).display()
     );
 }

@@ -11,24 +11,11 @@ use std::collections::BTreeMap;
 
 use zkd_proto::ids::Zxid;
 
-use super::disk::{Dir, Disk, VolumeSpace};
+use super::disk::{Dir, Disk};
 use super::{StorageError, snapshot, sync_marker, txn_log};
 
 /// Minimum number of snapshots that a purge keeps.
 pub const RETAIN_MIN: usize = 3;
-
-/// Bytes that a volume keeps free for transaction logs, unless that is over a quarter of it.
-const LOG_RESERVE_BYTES: u64 = 256 << 20;
-
-impl VolumeSpace {
-    /// Returns the bytes that must stay free: space for the transactions that are logged during a
-    /// purge and, on the volume of the snapshots, for two of `snapshot_bytes`.
-    #[must_use]
-    pub fn reserve(self, snapshot_bytes: u64) -> u64 {
-        let snapshots = if self.has_snapshots { 2 } else { 0 };
-        snapshot_bytes.saturating_mul(snapshots) + LOG_RESERVE_BYTES.min(self.total / 4)
-    }
-}
 
 /// Removes the files that are not needed to recover from any of the `retain_count` newest
 /// snapshots. Returns their names.
@@ -44,36 +31,23 @@ pub fn purge<D: Disk>(disk: &D, retain_count: usize) -> Result<Vec<String>, Stor
     Ok(removed)
 }
 
-/// Removes the oldest of the files that the `retain_count` newest snapshots do not need, until both volumes have their
-/// [reserve](VolumeSpace::reserve) for snapshots of `snapshot_bytes`. Returns their names.
+/// Offers `should_remove` each file that the `retain_count` newest snapshots do not need, oldest
+/// first, and removes those that it selects. Returns their names. The count may be as low as 1.
 ///
-/// Every remaining snapshot keeps the transaction logs that follow it.
+/// Each transaction log is offered after the snapshots that need it.
 ///
 /// # Errors
 /// If a directory cannot be listed or a file cannot be removed.
 pub fn purge_for_space<D: Disk>(
     disk: &D,
     retain_count: usize,
-    snapshot_bytes: u64,
-) -> Result<Vec<String>, StorageError> {
-    let lacks_space = |dir| {
-        let space = disk.space(dir);
-        space.is_some_and(|space| space.free < space.reserve(snapshot_bytes))
-    };
-    purge_while(disk, retain_count, lacks_space)
-}
-
-fn purge_while<D: Disk>(
-    disk: &D,
-    retain_count: usize,
-    lacks_space: impl Fn(Dir) -> bool,
+    mut should_remove: impl FnMut(Dir, &str) -> bool,
 ) -> Result<Vec<String>, StorageError> {
     let mut removed = Vec::new();
     // Unlike Apache's rule, this also frees a log that ends exactly at the oldest kept snapshot.
-    let files = obsolete_files(disk, retain_count, |oldest| Zxid(oldest.0 + 1))?;
+    let files = obsolete_files(disk, retain_count.max(1), |oldest| Zxid(oldest.0 + 1))?;
     for (dir, name) in oldest_first(disk, files)? {
-        // An old snapshot also goes if only the volume of the logs is full: it needs them.
-        if lacks_space(dir) || lacks_space(Dir::Log) {
+        if should_remove(dir, &name) {
             remove(disk, dir, &name)?;
             removed.push(name);
         }
@@ -113,7 +87,7 @@ pub fn purgeable<D: Disk>(
     disk: &D,
     retain_count: usize,
 ) -> Result<Vec<(Dir, String)>, StorageError> {
-    obsolete_files(disk, retain_count, |oldest| oldest)
+    obsolete_files(disk, retain_count.max(RETAIN_MIN), |oldest| oldest)
 }
 
 /// Returns the files before the `retain_count` newest snapshots. `first_needed_txn` maps the zxid of
@@ -133,7 +107,7 @@ fn obsolete_files<D: Disk>(
         if is_complete {
             oldest = Some(file.zxid);
             kept += 1;
-            if kept == retain_count.max(RETAIN_MIN) {
+            if kept == retain_count {
                 break;
             }
         }
@@ -183,25 +157,25 @@ mod tests {
         "snapshot.55",
     ];
 
-    /// Purges while `is_full` returns true for a directory and the number of removed files.
-    fn purged(retain_count: usize, is_full: impl Fn(Dir, usize) -> bool) -> Vec<String> {
+    /// Removes all files that are offered.
+    fn purged(retain_count: usize) -> Vec<String> {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk::open(dir.path(), dir.path(), true).unwrap();
         let sealed = [&[0; 100][..], b"\0\0\0\x01/"].concat();
         for name in OLD.iter().chain(&NEEDED) {
             std::fs::write(disk.path(Dir::Snap, name), &sealed).unwrap();
         }
-        let removed_count = || OLD.len() + NEEDED.len() - disk.list(Dir::Snap).unwrap().len();
-        purge_while(&disk, retain_count, |dir| is_full(dir, removed_count())).unwrap()
+        purge_for_space(&disk, retain_count, |_, _| true).unwrap()
     }
 
     #[test]
-    fn a_full_disk_loses_its_oldest_files_only_until_it_has_space() {
-        for needed in 0..=OLD.len() + 1 {
-            let removed = purged(3, |_, removed| removed < needed);
-            assert_eq!(removed, OLD[..needed.min(OLD.len())]);
+    fn files_are_offered_oldest_first_and_the_newest_snapshot_never() {
+        assert_eq!(purged(5), OLD[..2]);
+        assert_eq!(purged(3), OLD);
+        let retained = ["snapshot.35", "log.31", "snapshot.45", "log.41"];
+        for retain_count in [0, 1] {
+            assert_eq!(purged(retain_count), [&OLD[..], &retained].concat());
         }
-        assert_eq!(purged(5, |_, _| true), OLD[..2]);
     }
 
     #[test]
@@ -213,24 +187,8 @@ mod tests {
             for name in NEEDED.iter().chain([&next_log]) {
                 std::fs::write(disk.path(Dir::Snap, name), &sealed).unwrap();
             }
-            let removed = purge_while(&disk, 3, |_| true).unwrap();
+            let removed = purge_for_space(&disk, 3, |_, _| true).unwrap();
             assert_eq!(removed == ["log.31"], is_removed, "{removed:?}");
         }
-    }
-
-    #[test]
-    fn a_volume_of_logs_reserves_no_space_for_snapshots() {
-        let space = |has_snapshots| VolumeSpace {
-            total: 400,
-            free: 0,
-            has_snapshots,
-        };
-        assert_eq!([false, true].map(|it| space(it).reserve(40)), [100, 180]);
-    }
-
-    #[test]
-    fn a_full_snapshot_volume_costs_no_transaction_log() {
-        let removed = purged(3, |dir, _| dir == Dir::Snap);
-        assert_eq!(removed, ["snapshot.0", "snapshot.15", "snapshot.25"]);
     }
 }

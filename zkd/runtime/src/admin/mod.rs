@@ -37,7 +37,8 @@ use crate::os::clock;
 use crate::os::memory_budget::{MemoryBudget, format_client_metrics};
 use crate::status::{PrometheusExporter, StatusQuery};
 use crate::status_source::StatusSource;
-use crate::storage::SnapshotHandle;
+use crate::storage::StorageThread;
+use crate::storage::space::FreeSpace;
 use crate::tls::{ReloadableTls, ReloadableTrust, expiry_metric};
 
 /// Listen backlog of both ports.
@@ -52,7 +53,7 @@ const CONNECTIONS_MAX: usize = 64;
 pub(crate) async fn start_http_services(
     status: &Arc<StatusSource>,
     event_log: &mut EventLog,
-    snapshots: SnapshotHandle,
+    storage: &StorageThread,
 ) -> Result<(), ServeError> {
     let admin = &status.startup_config.admin;
     let diagnostics = Arc::new(Diagnostics::new(Arc::clone(status)));
@@ -68,6 +69,7 @@ pub(crate) async fn start_http_services(
         let metrics = MetricsHandler {
             status: Arc::clone(status),
             exporter: Mutex::default(),
+            free_space: Arc::clone(&storage.free_space),
         };
         let acceptor = HttpAcceptor {
             name: "metrics",
@@ -110,7 +112,11 @@ pub(crate) async fn start_http_services(
             admin.command_url
         );
 
-        let server = AdminServer::new(diagnostics, snapshots, client_trust_store(status)?);
+        let server = AdminServer::new(
+            diagnostics,
+            storage.snapshots(),
+            client_trust_store(status)?,
+        );
         http::spawn_http_server(port, acceptor, Arc::new(server), status, CONNECTIONS_MAX);
     }
     Ok(())
@@ -148,6 +154,7 @@ async fn bind(
 struct MetricsHandler {
     status: Arc<StatusSource>,
     exporter: Mutex<PrometheusExporter>,
+    free_space: Arc<FreeSpace>,
 }
 
 impl Handler for MetricsHandler {
@@ -175,6 +182,7 @@ impl Handler for MetricsHandler {
         let page = exporter.render(&status, metrics, process.as_ref(), now_ms)
             + &expiry_metric()
             + &budget.format_metric()
+            + &self.free_space.format_metric()
             + &format_client_metrics(self.status.server.budget());
         http::response(
             StatusCode::OK,

@@ -11,6 +11,7 @@ use crate::data_layout::{VERSION_DIR, reject_database_elsewhere};
 use crate::error::ServeError;
 use crate::os::clock;
 use crate::storage::set_aside::DiscardedDirs;
+use crate::storage::space::purge_before_start;
 
 pub(super) fn open(
     config: &Config,
@@ -22,6 +23,12 @@ pub(super) fn open(
         stateful_set,
         ..start_settings(config)
     };
+    if let Some(retain_count) = settings.retained_snapshots {
+        // A server that would refuse its data keeps all files for the operator.
+        let may_start = || inspect(config).is_ok_and(|report| !report.is_fatal);
+        purge_before_start(&dirs.disk, retain_count, may_start);
+    }
+
     Database::open(dirs, &settings, &mut DiscardedDirs::default()).map_err(|error| match error {
         StartError::Refused(why) => ServeError::new(ExitStatus::UnusableData, why.to_string()),
         StartError::Storage(error) => error.into(),

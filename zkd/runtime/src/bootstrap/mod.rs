@@ -11,6 +11,7 @@ pub(crate) mod validate;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
 
+use parking_lot::Mutex;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedReceiver;
 use zkd_config::{Config, FeatureConfig, ServerAddress};
@@ -45,7 +46,8 @@ use crate::net::PeerHandshake;
 use crate::net::endpoints::reserve_master_port;
 use crate::os::fd_budget::FdBudget;
 use crate::os::memory_budget::MemoryBudget;
-use crate::os::{clock, memory_monitor, pause_monitor};
+use crate::os::memory_monitor::MemoryMonitor;
+use crate::os::{clock, pause_monitor};
 use crate::quorum_port::{LinkLimits, QuorumLinks};
 use crate::status_source::StatusSource;
 use crate::storage::identity_writer::{IdentityWriter, SharedIdentityFiles};
@@ -254,7 +256,8 @@ async fn start_services(
     .map_err(|error| ServeError::unexpected("failed to start the storage thread", &error))?;
 
     let flow = MemoryBudget::from_config(&config.load).flow_limits(config.servers.servers.len());
-    let peer = QuorumPeer::new(peer_config.clone(), server.clone(), state).with_flow_limits(flow);
+    let peer = QuorumPeer::new(peer_config.clone(), server.clone(), state);
+    let peer = peer.with_flow_limits(storage.free_space.restrict(flow));
     let load_ms = u64::try_from(load_duration.as_millis()).unwrap_or(u64::MAX);
     let peer = peer.with_startup_load(replayed_log_bytes, load_ms);
     let peer = peer.with_data_state(database.report.reason, database.protected);
@@ -266,10 +269,10 @@ async fn start_services(
 
     let slots = fd_budget.client_connections_max;
     let clients = open_client_port(&status, &mut event_log, slots).await?;
-    admin::start_http_services(&status, &mut event_log, storage.snapshots()).await?;
+    admin::start_http_services(&status, &mut event_log, &storage).await?;
 
     start_autopurge(config, storage.purge_handle());
-    start_monitors(config, &server);
+    let memory_monitor = start_monitors(config, &server);
     oracle::spawn_poller(config, sender.clone());
     spawn_signal_handler(sender.clone(), config.auth.server_audit_user(), pod)?;
 
@@ -291,6 +294,8 @@ async fn start_services(
         identity_writer,
         event_log,
         metrics: DriverMetrics::new(metrics),
+        memory_monitor,
+        flow_limits: flow,
         slow_log: SlowLog::default(),
         inline_sync: InlineSyncPolicy::default(),
         clients,
@@ -351,19 +356,19 @@ fn link_limits(config: &Config, fd_budget: FdBudget) -> LinkLimits {
     }
 }
 
-/// Starts the monitors of pauses, outages and memory.
-fn start_monitors(config: &Config, server: &Arc<ZkServer>) {
+/// Starts the monitors of pauses, outages and memory. Returns the monitor of the soft limit, unless
+/// that limit is turned off.
+fn start_monitors(config: &Config, server: &Arc<ZkServer>) -> Option<Arc<Mutex<MemoryMonitor>>> {
     pause_monitor::spawn_monitor(&config.load);
     if config.is_distributed() {
         tokio::spawn(outage_log::run(Arc::clone(server.data_status())));
     }
     crate::os::compactor::spawn_compactor(Arc::clone(server));
     crate::os::malloc_trim::spawn_trimmer(Arc::clone(server));
-    if config.load.memory_soft_limit_bytes != Some(0) {
-        let soft_limit = MemoryBudget::from_config(&config.load).soft_limit;
-        let sizes_client_budget = config.client_memory_max_bytes.is_none();
-        memory_monitor::spawn_monitor(Arc::clone(server), soft_limit, sizes_client_budget);
-    }
+
+    let has_soft_limit = config.load.memory_soft_limit_bytes != Some(0);
+    let sizes_client_budget = config.client_memory_max_bytes.is_none();
+    has_soft_limit.then(|| MemoryMonitor::spawn(Arc::clone(server), sizes_client_budget))
 }
 
 /// Purges old snapshots and transaction logs at startup and then at every purge interval.

@@ -19,6 +19,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant as StdInstant};
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use zkd_config::{Config, ServerAddress};
 use zkd_proto::error::ExitStatus;
@@ -31,7 +32,7 @@ use zkd_replication::peer::dispatch::{self, BatchesAwaitingFsync, Driver};
 use zkd_replication::peer::{DriverCommand, Envelope, Input, PeerConfig, QuorumPeer, StartServing};
 use zkd_replication::storage::commit_search::CommitSearch;
 use zkd_replication::zab::learner::LearnerKind;
-use zkd_replication::zab::{BatchId, Outgoing, Write};
+use zkd_replication::zab::{BatchId, FlowLimits, Outgoing, Write};
 use zkd_state::pipeline::{Delivery, TxnDecodeError, ZkServer};
 use zkd_state::quorum::CommittedAndNextViews;
 
@@ -44,11 +45,12 @@ use crate::event_log::EventLog;
 use crate::inbox::{DriverInput, DriverSender, PeerStatus};
 use crate::net::{ReservedPort, endpoints};
 use crate::os::clock;
+use crate::os::memory_monitor::MemoryMonitor;
 use crate::quorum_port::{LinkRole, QuorumLinks};
 use crate::status::LeaderStatus;
 use crate::storage::identity_writer::IdentityWriter;
 use crate::storage::inline_sync::policy::InlineSyncPolicy;
-use crate::storage::{Job, StorageThread};
+use crate::storage::{Job, StorageThread, txn_bytes};
 
 /// A timer that fires this late means that the process was stalled (stopped, swapped out or starved
 /// of CPU). The sockets are then read before the timeout is processed.
@@ -99,6 +101,10 @@ pub(crate) struct RuntimeDriver {
     pub(crate) identity_writer: IdentityWriter,
     pub(crate) event_log: EventLog,
     pub(crate) metrics: DriverMetrics,
+    /// `None` if the soft memory limit is turned off.
+    pub(crate) memory_monitor: Option<Arc<Mutex<MemoryMonitor>>>,
+    /// The limits that follow from the memory. A nearly full disk lowers them.
+    pub(crate) flow_limits: FlowLimits,
     pub(crate) slow_log: SlowLog,
     pub(crate) inline_sync: InlineSyncPolicy,
     pub(crate) clients: Arc<ClientPort>,
@@ -134,6 +140,7 @@ impl RuntimeDriver {
         // deadline changes.
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let mut deadline = None;
+        let mut applied_limits = None;
 
         while shutdown.is_none() {
             let is_transferring = || {
@@ -164,6 +171,12 @@ impl RuntimeDriver {
                     }
                 }
                 () = &mut timer, if deadline.is_some() => self.catch_up_after_stall(deadline).await,
+            }
+
+            let limits = self.storage.free_space.restrict(self.flow_limits);
+            let new_limits = (limits.unsettled_max, limits.held_diff_max);
+            if applied_limits.replace(new_limits) != Some(new_limits) {
+                self.peer = self.peer.with_flow_limits(limits);
             }
 
             for _ in 0..queue.begin_batch() {
@@ -559,6 +572,10 @@ impl Driver for RuntimeDriver {
     }
 
     fn store(&mut self, writes: Vec<Write>, batch_id: BatchId) {
+        if let Some(monitor) = &self.memory_monitor {
+            monitor.lock().record_txns(txn_bytes(&writes));
+        }
+
         let earlier = self.batches_awaiting_fsync.len() - 1;
         let received = self.server.stats().packets_received;
         let is_uncontended = self.inline_sync.record_and_check_uncontended(

@@ -10,7 +10,7 @@ use std::time::Duration;
 use zkd_state::pipeline::ZkServer;
 
 use super::memory_budget::{BYTES_PER_CONNECTION, MemoryBudget};
-use super::memory_monitor::private_rss_bytes;
+use super::memory_limit::MemoryUse;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Minimum growth, in bytes, that justifies a trim.
@@ -35,7 +35,7 @@ pub(crate) fn spawn_trimmer(server: Arc<ZkServer>) {
                 + sessions * PINNED_BYTES_PER_SESSION
                 + server.budget().total() as u64
                 + server.watches().lock().memory_bytes() as u64;
-            private_rss_bytes().unwrap_or(0).saturating_sub(needed)
+            MemoryUse::measure().map_or(0, |usage| usage.resident.saturating_sub(needed))
         };
 
         // The minimum since the last trim of the memory that nothing accounts for.
@@ -65,19 +65,46 @@ pub(crate) fn trim() {
     unsafe { nix::libc::malloc_trim(0) };
 }
 
+/// Returns how many of `wanted` bytes can be allocated in large blocks without mapping more memory.
+///
+/// A trim leaves the free memory below a live allocation mapped, and no statistic shows how
+/// fragmented it is. This function therefore allocates blocks, without touching them.
+pub(super) fn reusable_bytes(wanted: u64) -> u64 {
+    const BLOCK_BYTES: u64 = 1 << 20;
+    let mapped = || MemoryUse::measure().map(|usage| usage.data);
+
+    let mut blocks = Vec::new();
+    while blocks.len() as u64 * BLOCK_BYTES <= wanted && wanted > 0 {
+        let before = mapped();
+        let mut block = Vec::<u8>::new();
+        if block.try_reserve_exact(BLOCK_BYTES as usize).is_err() {
+            break;
+        }
+        let block = std::hint::black_box(block);
+        if before.is_none() || mapped() != before {
+            break;
+        }
+        blocks.push(block);
+    }
+    blocks.len() as u64 * BLOCK_BYTES
+}
+
 /// Trades some speed for less free memory held by the allocator.
 ///
 /// - All threads that start later share one arena. Otherwise a tree that one thread loaded and
 ///   another overwrites would occupy its memory twice.
 /// - Large blocks always get their own mapping. Otherwise the 1 MiB buffers of a log replay leave
 ///   holes between large znodes that no later znode fits into.
+/// - If a limit `counts_mappings`, so does each chunk of the tree. Deleting znodes of one size then
+///   makes room for those of any other.
 #[cfg(target_env = "gnu")]
 #[expect(unsafe_code, reason = "only the C library has this call")]
-pub(crate) fn limit_fragmentation() {
+pub(crate) fn limit_fragmentation(counts_mappings: bool) {
     use nix::libc::{M_ARENA_MAX, M_MMAP_THRESHOLD, M_TRIM_THRESHOLD, mallopt};
+    let large_block_kib = if counts_mappings { 256 } else { 512 };
     for (parameter, value) in [
         (M_ARENA_MAX, 1),
-        (M_MMAP_THRESHOLD, 512 << 10),
+        (M_MMAP_THRESHOLD, large_block_kib << 10),
         // Setting the previous one stops glibc from raising this one from 128 KiB by itself.
         (M_TRIM_THRESHOLD, 2 << 20),
     ] {
@@ -92,4 +119,4 @@ pub(crate) fn trim() {}
 
 /// Other C libraries have no such parameters.
 #[cfg(not(target_env = "gnu"))]
-pub(crate) fn limit_fragmentation() {}
+pub(crate) fn limit_fragmentation(_counts_mappings: bool) {}

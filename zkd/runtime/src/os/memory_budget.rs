@@ -8,7 +8,7 @@ use zkd_config::ThrottleConfig;
 use zkd_replication::zab::FlowLimits;
 use zkd_state::pipeline::admission::budget::ClientBudget;
 
-use super::memory_monitor::private_rss_bytes;
+use super::memory_limit::MemoryUse;
 use super::{malloc_trim, memory_limit};
 
 const MIB: u64 = 1 << 20;
@@ -29,7 +29,7 @@ const BYTES_PER_TLS_SESSION: u64 = 56 << 10;
 pub(crate) struct MemoryBudget {
     /// `memorySoftLimitBytes`, or its default if that is unset or 0.
     pub(crate) soft_limit: u64,
-    reserve_above_soft_limit: u64,
+    pub(super) reserve_above_soft_limit: u64,
     /// The limit that the system sets.
     pub(super) available: u64,
     configured: Option<u64>,
@@ -76,9 +76,34 @@ impl MemoryBudget {
 
     /// Configures the allocator. Call it before any thread is started.
     pub(crate) fn configure_allocator(self) {
-        if self.reserve_above_soft_limit < LOW_RESERVE_THRESHOLD {
-            malloc_trim::limit_fragmentation();
+        let counts_mappings = memory_limit::resource_limit().is_some();
+        if counts_mappings || self.reserve_above_soft_limit < LOW_RESERVE_THRESHOLD {
+            malloc_trim::limit_fragmentation(counts_mappings);
         }
+    }
+
+    /// Returns the bytes to compare with the soft limit.
+    ///
+    /// A resource limit counts stacks and buffers that are mapped but not resident, which can
+    /// exceed the reserve. The result therefore reaches the soft limit at the latest when only the
+    /// reserve can still be allocated.
+    pub(super) fn used_bytes(self, usage: MemoryUse) -> u64 {
+        let Some(data_limit) = usage.data_limit() else {
+            return usage.resident;
+        };
+        let unmapped = data_limit.saturating_sub(usage.data);
+        let missing = self.reserve_above_soft_limit.saturating_sub(unmapped);
+        let allocatable = unmapped + malloc_trim::reusable_bytes(missing);
+
+        let limit = self
+            .soft_limit
+            .saturating_add(self.reserve_above_soft_limit);
+        usage.resident.max(limit.saturating_sub(allocatable))
+    }
+
+    /// Returns true if the process uses less than `limit` bytes, or cannot be measured.
+    fn uses_less_than(self, limit: u64) -> bool {
+        MemoryUse::measure().is_none_or(|usage| self.used_bytes(usage) < limit)
     }
 
     /// Returns the limits of replication in an ensemble of `members` servers. A learner that is
@@ -107,23 +132,21 @@ impl MemoryBudget {
 
     /// Returns whether the process is below the soft limit.
     pub(crate) fn is_below_soft_limit(self) -> bool {
-        private_rss_bytes().is_none_or(|bytes| bytes < self.refreshed().soft_limit)
+        let current = self.refreshed();
+        current.uses_less_than(current.soft_limit)
     }
 
     /// Returns whether a tree that is being loaded may grow further. The margin lets an empty
     /// server load a tree that another server filled up to the same soft limit.
     pub(crate) fn has_room_to_load_tree(self) -> bool {
-        private_rss_bytes().is_none_or(|bytes| {
-            bytes
-                < self
-                    .soft_limit
-                    .saturating_add(self.reserve_above_soft_limit / 4)
-        })
+        let margin = self.reserve_above_soft_limit / 4;
+        self.uses_less_than(self.soft_limit.saturating_add(margin))
     }
 
     /// Returns whether a second copy of the current tree would stay below the soft limit.
     pub(crate) fn fits_second_tree(self) -> bool {
-        private_rss_bytes().is_none_or(|bytes| bytes < self.refreshed().soft_limit / 2)
+        let current = self.refreshed();
+        current.uses_less_than(current.soft_limit / 2)
     }
 
     fn reserve_divided_by(self, divisor: u64) -> usize {

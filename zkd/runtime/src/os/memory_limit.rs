@@ -1,9 +1,11 @@
-//! Determines the process's memory limit from physical memory, cgroups and resource limits.
+//! Determines the process's memory limit from physical memory, cgroups and resource limits, and
+//! measures what each of them counts.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
+use nix::unistd::{SysconfVar, sysconf};
 
 /// Limit in bytes that is assumed if none can be determined.
 const FALLBACK_BYTES: u64 = 4 << 30;
@@ -26,10 +28,55 @@ pub(crate) fn process_limit() -> u64 {
         .unwrap_or(FALLBACK_BYTES)
 }
 
+/// Memory that the process uses, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct MemoryUse {
+    /// Resident memory without file-backed pages, which is what a cgroup or the host must hold.
+    pub(super) resident: u64,
+    /// Writable private mappings, resident or not, which is what `ulimit -d` counts.
+    pub(super) data: u64,
+    /// All mappings, which is what `ulimit -v` counts.
+    mapped: u64,
+}
+
+impl MemoryUse {
+    /// Returns `None` if the process is out of file descriptors for a moment.
+    pub(super) fn measure() -> Option<Self> {
+        let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
+        let statm = fs::read_to_string("/proc/self/statm").ok()?;
+        Self::parse(&statm, page.map_or(4096, i64::unsigned_abs))
+    }
+
+    fn parse(statm: &str, page_bytes: u64) -> Option<Self> {
+        let pages = statm
+            .split(' ')
+            .map_while(|field| field.parse::<u64>().ok());
+        let bytes = Vec::from_iter(pages.map(|pages| pages * page_bytes));
+        let [mapped, resident, shared, _, _, data, ..] = bytes[..] else {
+            return None;
+        };
+        Some(Self {
+            resident: resident.saturating_sub(shared),
+            data,
+            mapped,
+        })
+    }
+
+    /// Returns the value of [`Self::data`] at which an allocation fails, if a resource limit is set.
+    pub(super) fn data_limit(self) -> Option<u64> {
+        let other_mappings = self.mapped.saturating_sub(self.data);
+        let of_all = soft_limit(Resource::RLIMIT_AS).map(|all| all.saturating_sub(other_mappings));
+        of_all
+            .into_iter()
+            .chain(soft_limit(Resource::RLIMIT_DATA))
+            .min()
+    }
+}
+
 /// Returns the part of the process's `limit` that the heap can use. Unlike a cgroup, `ulimit -d` and
 /// `ulimit -v` count the whole stack of each thread, although little of it is ever resident.
-pub(super) fn heap_limit(limit: u64) -> u64 {
-    resource_limit().map_or(limit, |bytes| {
+pub(super) fn heap_limit(limit: u64, usage: MemoryUse) -> u64 {
+    usage.data_limit().map_or(limit, |bytes| {
         let threads = fs::read_dir("/proc/self/task").map_or(0, Iterator::count);
         let stacks = MAIN_STACK_BYTES + threads * THREAD_STACK_BYTES;
         bytes.saturating_sub(stacks as u64).min(limit)
@@ -37,13 +84,14 @@ pub(super) fn heap_limit(limit: u64) -> u64 {
 }
 
 /// Returns the lower of `ulimit -d` and `ulimit -v` in bytes, if either is set.
-fn resource_limit() -> Option<u64> {
-    [Resource::RLIMIT_AS, Resource::RLIMIT_DATA]
-        .into_iter()
-        .filter_map(|which| getrlimit(which).ok())
-        .map(|(soft, _)| soft)
-        .filter(|&bytes| bytes != RLIM_INFINITY)
-        .min()
+pub(super) fn resource_limit() -> Option<u64> {
+    let limits = [Resource::RLIMIT_AS, Resource::RLIMIT_DATA];
+    limits.into_iter().filter_map(soft_limit).min()
+}
+
+fn soft_limit(resource: Resource) -> Option<u64> {
+    let (soft, _) = getrlimit(resource).ok()?;
+    (soft != RLIM_INFINITY).then_some(soft)
 }
 
 /// Returns the limit and the anonymous memory, in bytes, of the cgroup of this process that has
@@ -136,6 +184,13 @@ mod tests {
     }
 
     #[test]
+    fn file_backed_pages_are_not_counted_as_resident() {
+        let usage = MemoryUse::parse("1000 300 100 9 0 80 0\n", 2).unwrap();
+        assert_eq!([usage.resident, usage.data, usage.mapped], [400, 160, 2000]);
+        assert_eq!(MemoryUse::parse("", 2), None);
+    }
+
+    #[test]
     fn a_cgroup_inherits_the_lower_limit_of_a_hidden_ancestor() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("memory.limit_in_bytes");
@@ -152,9 +207,10 @@ mod tests {
         let (soft, hard) = getrlimit(Resource::RLIMIT_DATA).unwrap();
         nix::sys::resource::setrlimit(Resource::RLIMIT_DATA, soft.min(1 << 46), hard).unwrap();
         let limit = resource_limit().unwrap();
-        let stacks = limit - heap_limit(limit);
+        let usage = MemoryUse::measure().unwrap();
+        let stacks = limit - heap_limit(limit, usage);
         assert!(stacks >= (MAIN_STACK_BYTES + THREAD_STACK_BYTES) as u64);
-        assert_eq!(heap_limit(1 << 20), 1 << 20);
+        assert_eq!(heap_limit(1 << 20, usage), 1 << 20);
     }
 
     #[test]

@@ -2,18 +2,20 @@
 //!
 //! After an OOM kill, a server reloads the same tree and is killed again, as are the other servers
 //! of its ensemble. A server that still accepts deletes lets the operator recover.
+//!
+//! Writes trigger checks by their size, so the limit holds at any rate. A timer covers the memory
+//! that grows without writes.
 
-use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use nix::unistd::{SysconfVar, sysconf};
+use parking_lot::Mutex;
 use zkd_proto::log;
 use zkd_state::pipeline::ZkServer;
 
 use super::memory_budget::{MemoryBudget, default_client_budget};
-use super::memory_limit::heap_limit;
+use super::memory_limit::{MemoryUse, heap_limit};
 
 /// Bounds of the interval between two checks.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -24,74 +26,118 @@ const INTERVAL_OVER_LIMIT: Duration = Duration::from_millis(50);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// Assumed maximum growth in bytes per ms. The next check comes before that could reach the limit.
 const GROWTH_PER_MS_MAX: u64 = 1 << 20;
+/// Ratio of the memory that is left to the bytes of transactions between two checks. An empty znode
+/// or an ACL takes about 10 times its encoded size.
+const MEMORY_PER_TXN_BYTE_MAX: u64 = 32;
 
-/// Spawns a task that compares the process's memory use with the soft limit, which starts as
-/// `limit` and follows the system's limits. With `sizes_client_budget`, the clients' budget follows
-/// the memory that the data and the connections leave free.
-pub(crate) fn spawn_monitor(server: Arc<ZkServer>, limit: u64, sizes_client_budget: bool) {
-    let mut budget = MemoryBudget::from_config(&server.options().load);
-    if let Some(bytes) = private_rss_bytes() {
-        set_client_ceiling(&server, budget, bytes);
-    }
-
-    tokio::spawn(async move {
-        let mut limit = SoftLimit::new(limit);
-        let mut refreshed_at = Instant::now();
-        let mut pause = INTERVAL_MIN;
-        loop {
-            tokio::time::sleep(pause).await;
-            let Some(bytes) = private_rss_bytes() else {
-                // The process may be out of file descriptors for a moment.
-                pause = INTERVAL_MAX;
-                continue;
-            };
-
-            if refreshed_at.elapsed() >= REFRESH_INTERVAL {
-                let before = budget;
-                budget = budget.refreshed();
-                refreshed_at = Instant::now();
-                if sizes_client_budget && budget != before {
-                    let bytes = usize::try_from(budget.default_client_memory_max());
-                    server.set_client_memory_max(bytes.unwrap_or(usize::MAX));
-                }
-            }
-            if limit.limit != budget.soft_limit {
-                limit = SoftLimit::new(budget.soft_limit);
-                log::info!(
-                    "the memory limit has changed; memorySoftLimitBytes is now {}",
-                    limit.limit
-                );
-            }
-
-            let tree = server.tree().read();
-            let data = tree.memory().used + tree.acl_memory_bytes();
-            drop(tree);
-            if sizes_client_budget {
-                let watches = server.watches().lock().memory_bytes() as u64;
-                let heap = heap_limit(budget.available);
-                let connections = server.stats().connections;
-                let tls = server.budget().tls_connections.load(Ordering::Relaxed) as u64;
-                let bytes = default_client_budget(heap, data + watches, connections, tls);
-                server
-                    .budget()
-                    .set_limit(usize::try_from(bytes).unwrap_or(usize::MAX));
-            }
-            set_client_ceiling(&server, budget, bytes);
-
-            let is_full = limit.update_and_check_limit(bytes, data);
-            pause = limit.next_check_delay(bytes);
-            if is_full != server.is_over_memory_limit() {
-                server.set_over_memory_limit(is_full);
-                log_limit_crossing(is_full, bytes, limit.limit);
-            }
-        }
-    });
+/// Comparison of the process's memory use with the soft limit, which follows the system's limits.
+pub(crate) struct MemoryMonitor {
+    server: Arc<ZkServer>,
+    budget: MemoryBudget,
+    refreshed_at: Instant,
+    limit: SoftLimit,
+    /// Whether the clients' budget follows the memory that the data and the connections leave free.
+    sizes_client_budget: bool,
+    txn_bytes_until_check: u64,
 }
 
-fn set_client_ceiling(server: &ZkServer, budget: MemoryBudget, resident_bytes: u64) {
-    let free = heap_limit(budget.available).saturating_sub(resident_bytes);
-    let max = budget.default_client_memory_max();
-    server.budget().set_ceiling(free as usize, max as usize);
+impl MemoryMonitor {
+    /// Creates a monitor, and spawns the task for its periodic checks.
+    pub(crate) fn spawn(server: Arc<ZkServer>, sizes_client_budget: bool) -> Arc<Mutex<Self>> {
+        let budget = MemoryBudget::from_config(&server.options().load);
+        let mut monitor = Self {
+            server,
+            budget,
+            refreshed_at: Instant::now(),
+            limit: SoftLimit::new(budget.soft_limit),
+            sizes_client_budget,
+            txn_bytes_until_check: 0,
+        };
+        monitor.check();
+
+        let monitor = Arc::new(Mutex::new(monitor));
+        let periodic = Arc::clone(&monitor);
+        tokio::spawn(async move {
+            let mut pause = INTERVAL_MIN;
+            loop {
+                tokio::time::sleep(pause).await;
+                pause = periodic.lock().check();
+            }
+        });
+        monitor
+    }
+
+    /// Counts new transactions, and checks the memory before further ones could exhaust it.
+    pub(crate) fn record_txns(&mut self, bytes: u64) {
+        self.txn_bytes_until_check = self.txn_bytes_until_check.saturating_sub(bytes);
+        if self.txn_bytes_until_check == 0 {
+            self.check();
+        }
+    }
+
+    /// Updates the server's limits, and returns the time until the next periodic check.
+    fn check(&mut self) -> Duration {
+        let Some(usage) = MemoryUse::measure() else {
+            return INTERVAL_MAX;
+        };
+        if self.refreshed_at.elapsed() >= REFRESH_INTERVAL {
+            self.refresh_budget();
+        }
+
+        let tree = self.server.tree().read();
+        let data = tree.memory().used + tree.acl_memory_bytes();
+        drop(tree);
+        self.update_client_budget(usage, data);
+
+        let bytes = self.budget.used_bytes(usage);
+        let is_full = self.limit.update_and_check_limit(bytes, data);
+        if is_full != self.server.is_over_memory_limit() {
+            self.server.set_over_memory_limit(is_full);
+            log_limit_crossing(is_full, bytes, self.limit.limit);
+        }
+
+        let headroom = self.limit.limit.saturating_sub(bytes);
+        let left = headroom.max(self.budget.reserve_above_soft_limit);
+        self.txn_bytes_until_check = left / MEMORY_PER_TXN_BYTE_MAX;
+        self.limit.next_check_delay(bytes)
+    }
+
+    /// Follows the limits of the process and its cgroups, which an operator may change.
+    fn refresh_budget(&mut self) {
+        let before = self.budget;
+        self.budget = before.refreshed();
+        self.refreshed_at = Instant::now();
+
+        if self.sizes_client_budget && self.budget != before {
+            let bytes = usize::try_from(self.budget.default_client_memory_max());
+            self.server
+                .set_client_memory_max(bytes.unwrap_or(usize::MAX));
+        }
+        if self.limit.limit != self.budget.soft_limit {
+            self.limit = SoftLimit::new(self.budget.soft_limit);
+            log::info!(
+                "the memory limit has changed; memorySoftLimitBytes is now {}",
+                self.limit.limit
+            );
+        }
+    }
+
+    /// Gives the clients their share of the memory that `data` bytes of znodes leave free.
+    fn update_client_budget(&self, usage: MemoryUse, data: u64) {
+        let clients = self.server.budget();
+        let heap = heap_limit(self.budget.available, usage);
+        if self.sizes_client_budget {
+            let watches = self.server.watches().lock().memory_bytes() as u64;
+            let connections = self.server.stats().connections;
+            let tls = clients.tls_connections.load(Ordering::Relaxed) as u64;
+            let bytes = default_client_budget(heap, data + watches, connections, tls);
+            clients.set_limit(usize::try_from(bytes).unwrap_or(usize::MAX));
+        }
+
+        let free = heap.saturating_sub(usage.resident);
+        let max = self.budget.default_client_memory_max();
+        clients.set_ceiling(free as usize, max as usize);
+    }
 }
 
 fn log_limit_crossing(is_full: bool, bytes: u64, limit: u64) {
@@ -110,23 +156,6 @@ fn log_limit_crossing(is_full: bool, bytes: u64, limit: u64) {
             "memory is available again (memorySoftLimitBytes); accepting creates"
         );
     }
-}
-
-/// Returns the process's resident memory in bytes, excluding file-backed pages.
-pub(crate) fn private_rss_bytes() -> Option<u64> {
-    let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
-    let statm = fs::read_to_string("/proc/self/statm").ok()?;
-    Some(private_pages(&statm)? * page.map_or(4096, i64::unsigned_abs))
-}
-
-/// Parses `/proc/self/statm`, and returns the resident pages that are not file-backed.
-fn private_pages(statm: &str) -> Option<u64> {
-    let mut fields = statm
-        .split(' ')
-        .skip(1)
-        .map(|field| field.parse::<u64>().ok());
-    let (resident, shared) = (fields.next()??, fields.next()??);
-    Some(resident.saturating_sub(shared))
 }
 
 #[derive(Debug)]
@@ -205,11 +234,5 @@ mod tests {
         let limit = SoftLimit::new(2000 << 20);
         let intervals = [0, 1950, 2100].map(|mib| limit.next_check_delay(mib << 20).as_millis());
         assert_eq!(intervals, [1000, 50, 10]);
-    }
-
-    #[test]
-    fn file_backed_pages_are_not_counted() {
-        assert_eq!(private_pages("1000 300 100 9 0 80 0\n"), Some(200));
-        assert_eq!(private_pages(""), None);
     }
 }

@@ -8,13 +8,14 @@
 //! them saved fsyncs, but cost 256 writers 15 % of their throughput. Holding new requests back
 //! during an fsync gained nothing either.
 
+pub(crate) mod auto_discarded;
 pub(crate) mod backlog;
 pub(crate) mod identity_writer;
 pub(crate) mod inline_sync;
 mod queue;
 pub(crate) mod set_aside;
 mod snapshot_task;
-mod space_monitor;
+pub(crate) mod space;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -33,9 +34,7 @@ use zkd_replication::database::{
 use zkd_replication::peer::Input;
 use zkd_replication::storage::catch_up::{CatchUpReader, durable_end};
 use zkd_replication::storage::worker::{self, Completion, Host, WrittenSnapshot};
-use zkd_replication::storage::{
-    RealDisk, RecoveredData, Storage, StorageError, purge, snapshot_bytes,
-};
+use zkd_replication::storage::{RealDisk, RecoveredData, Storage, StorageError, purge};
 use zkd_replication::zab::{BatchId, Write};
 use zkd_state::metrics::Metrics;
 use zkd_state::pipeline::ZkServer;
@@ -46,7 +45,7 @@ use self::identity_writer::SharedIdentityFiles;
 use self::queue::JobQueue;
 use self::set_aside::DiscardedDirs;
 use self::snapshot_task::SnapshotTask;
-use self::space_monitor::SpaceMonitor;
+use self::space::{FreeSpace, SpaceMonitor};
 use crate::error::SnapshotError;
 use crate::inbox::DriverSender;
 use crate::os::malloc_trim;
@@ -157,7 +156,8 @@ impl PurgeHandle {
     fn job(retain: usize) -> Job {
         let purge = move |disk: &RealDisk, _: &DriverSender, old_files: &Mutex<()>| {
             let _old_files = old_files.lock();
-            match purge(disk, retain) {
+            let expired = auto_discarded::remove(&auto_discarded::expired_discarded_dirs(disk));
+            match purge(disk, retain).map(|files| [expired, files].concat()) {
                 Ok(removed) if removed.is_empty() => {}
                 Ok(removed) => {
                     let names = removed.join(", ");
@@ -188,6 +188,7 @@ struct BackgroundContext {
 /// Handle of the storage thread.
 pub(crate) struct StorageThread {
     pub(crate) queue: JobQueue,
+    pub(crate) free_space: Arc<FreeSpace>,
     thread: std::thread::JoinHandle<()>,
     catch_up: CatchUpReader,
     background: BackgroundContext,
@@ -209,9 +210,16 @@ impl StorageThread {
         let worker = Worker {
             upkeep,
             clean_stop,
-            space: (!config.never_purges).then(|| SpaceMonitor::new(retain_count)),
+            space: SpaceMonitor {
+                retain_count: (!config.never_purges).then_some(retain_count),
+                ..SpaceMonitor::default()
+            },
             ..Worker::new(storage, server, metrics, driver, slow_sync, backlog)
         };
+        // The first DIFF must already fit.
+        worker.check_space(None);
+        let free_space = Arc::clone(&worker.space.free);
+
         let chunk_bytes = worker.host.budget.flow_limits(TYPICAL_MEMBERS).link_window;
         let catch_up = CatchUpReader::for_storage(worker.batch_executor.storage(), chunk_bytes);
         let host = &worker.host;
@@ -227,6 +235,7 @@ impl StorageThread {
         tokio::spawn(request_file_checks(queue.clone()));
         Ok(Self {
             queue,
+            free_space,
             thread,
             catch_up,
             background,
@@ -319,8 +328,9 @@ struct Worker {
     upkeep: Upkeep,
     /// The `identity` files, while they record a clean stop.
     clean_stop: Option<SharedIdentityFiles>,
-    /// `None` if the operator has turned purging off.
-    space: Option<SpaceMonitor>,
+    space: SpaceMonitor,
+    /// Bytes of the batches since the last flush, which the free space may not show yet.
+    unflushed_bytes: u64,
     /// True if a snapshot is to follow the next flush, because the disk is nearly full.
     needs_early_snapshot: bool,
 }
@@ -332,6 +342,8 @@ struct SnapshotThreads {
     lock: Arc<Mutex<()>>,
     /// When the last snapshot failed, if it did.
     failed_at: Arc<Mutex<Option<Instant>>>,
+    /// The thread of the latest snapshot that no caller has requested.
+    latest: Option<std::thread::JoinHandle<()>>,
 }
 
 impl SnapshotThreads {
@@ -392,6 +404,7 @@ impl Host<RealDisk> for BatchExecutorContext {
 
     fn deliver_completion(&mut self, completion: Completion) {
         let input = match completion {
+            Completion::BatchDurable(space::PART_OF_BATCH) => return,
             Completion::BatchDurable(batch_id) => Input::Wrote(batch_id),
             Completion::Reloaded(batch_id, recovered) => Input::Reloaded(batch_id, recovered),
         };
@@ -474,7 +487,8 @@ impl Worker {
             snapshots: SnapshotThreads::default(),
             upkeep: Upkeep::default(),
             clean_stop: None,
-            space: None,
+            space: SpaceMonitor::default(),
+            unflushed_bytes: 0,
             needs_early_snapshot: false,
         }
     }
@@ -523,38 +537,10 @@ impl Worker {
         self.snapshots.task(&self.host.server, plan)
     }
 
-    /// Purges old files if a volume is nearly full. Returns true if a snapshot would free more.
-    fn make_space(&mut self) -> bool {
-        let Some(space) = &mut self.space else {
-            return false;
-        };
-        let disk = self.batch_executor.storage().disk();
-        let snapshot_bytes = snapshot_bytes(&self.host.tree().read());
-        let Some(shortage) = space.check(disk, snapshot_bytes) else {
-            return false;
-        };
-
-        let purge = space.purge_work(snapshot_bytes);
-        if shortage.is_urgent {
-            let _old_files = self.host.old_files_lock.lock();
-            purge(disk);
-        } else if !self.host.old_files_lock.is_locked() {
-            let work = move |disk: &RealDisk, _: &DriverSender, old_files: &Mutex<()>| {
-                let _old_files = old_files.lock();
-                purge(disk);
-            };
-            self.spawn_background("purge", Box::new(work));
-        }
-        shortage.is_snapshot_due
-    }
-
     fn take_snapshot(&mut self, plan: Option<SnapshotPlan<RealDisk>>) {
-        if let (Some(_), Some(space)) = (&plan, &mut self.space) {
-            space.on_snapshot_started();
-        }
         match plan.map(|plan| self.snapshots.task(&self.host.server, plan)) {
             Some(task) if task.plan.blocks_writes => _ = task.run(),
-            Some(task) => task.spawn(None),
+            Some(task) => self.snapshots.latest = task.spawn(None),
             None => {}
         }
     }
@@ -590,9 +576,7 @@ impl Worker {
                 self.take_snapshot(plan);
             }
             Job::CheckFiles => {
-                if self.host.server.can_snapshot() {
-                    self.make_space();
-                }
+                self.check_space_periodically();
                 let storage = self.batch_executor.storage_mut();
                 let server = &self.host.server;
                 let activity = self.snapshots.activity();
@@ -608,7 +592,7 @@ impl Worker {
 
     fn write_batch(
         &mut self,
-        writes: Vec<Write>,
+        mut writes: Vec<Write>,
         batch_id: BatchId,
         queued_at: Instant,
     ) -> Result<(), StorageError> {
@@ -627,19 +611,8 @@ impl Worker {
                 .set_files_aside(disk, &mut DiscardedDirs::default())?;
         }
 
-        let txn_bytes = writes.iter().map(|write| match write {
-            Write::Txn(proposal) => proposal.txn.len() as u64,
-            _ => 0,
-        });
-        if self
-            .space
-            .as_mut()
-            .is_some_and(|space| space.record_write(txn_bytes.sum()))
-        {
-            self.needs_early_snapshot |= self.make_space();
-        }
-
         let accounted_bytes = self.backlog.accounted_bytes(&writes);
+        self.make_space_for_batch(&mut writes)?;
         self.batch_executor
             .submit(writes, batch_id, &mut self.host)?;
         while self.batch_executor.is_suspended() {
@@ -656,6 +629,7 @@ impl Worker {
 
     /// Flushes the submitted batches, then starts a snapshot if one is due.
     fn flush_and_snapshot_if_due(&mut self) -> Result<(), StorageError> {
+        self.unflushed_bytes = 0;
         if self.batch_executor.flush(&mut self.host)? {
             let (storage, server) = (self.batch_executor.storage_mut(), &self.host.server);
             let activity = || self.snapshots.activity();
@@ -686,6 +660,15 @@ impl Worker {
             log::warn!(%error, "failed to start the {name} thread; skipping this task");
         }
     }
+}
+
+/// Returns the total size of the transactions among `writes`.
+pub(crate) fn txn_bytes(writes: &[Write]) -> u64 {
+    let sizes = writes.iter().map(|write| match write {
+        Write::Txn(proposal) => proposal.txn.len() as u64,
+        _ => 0,
+    });
+    sizes.sum()
 }
 
 fn micros(time: Duration) -> u64 {

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
@@ -17,6 +18,7 @@ use zkd_replication::storage::{
 use zkd_state::pipeline::ZkServer;
 use zkd_state::tree::{DataTree, SnapshotCursor};
 
+use super::space::volume::usable_space;
 use super::{SNAPSHOT_CHUNK_NODES, SnapshotPause, SnapshotReply, micros};
 use crate::error::SnapshotError;
 
@@ -38,7 +40,7 @@ pub(super) struct SnapshotTask {
 impl SnapshotTask {
     /// Writes the snapshot on a new thread, and sends the result to `reply`. A requested snapshot
     /// may be downloaded without the transaction log, so it is not fuzzy.
-    pub(super) fn spawn(mut self, reply: Option<SnapshotReply>) {
+    pub(super) fn spawn(mut self, reply: Option<SnapshotReply>) -> Option<JoinHandle<()>> {
         if reply.is_some() {
             self.plan.use_zxid_of_clients();
         }
@@ -65,12 +67,13 @@ impl SnapshotTask {
                 });
             }
         });
-        if let Err(error) = spawned {
+        if let Err(error) = &spawned {
             log::warn!(%error, "failed to start the snapshot thread; skipping this snapshot");
         }
+        spawned.ok()
     }
 
-    fn wait_for_start(&self) {
+    pub(super) fn wait_for_start(&self) {
         let tree = self.server.tree();
         if tree.read().node_count() > LARGE_SNAPSHOT_NODES_AND_DELAY.0 {
             std::thread::sleep(LARGE_SNAPSHOT_NODES_AND_DELAY.1);
@@ -133,10 +136,10 @@ impl SnapshotTask {
     }
 
     /// Fails if the snapshot would fill the volume, which could make a write to the log fail.
-    fn check_free_space(&self) -> Result<(), StorageError> {
+    pub(super) fn check_free_space(&self) -> Result<(), StorageError> {
         let path = self.plan.disk.path(Dir::Snap, "");
         let needed = snapshot_bytes(&self.server.tree().read());
-        let space = self.plan.disk.space(Dir::Snap);
+        let space = usable_space(&self.plan.disk, Dir::Snap);
         let is_full = space.is_some_and(|space| space.free < needed);
         if is_full && self.plan.options.compression == Compression::None {
             let source = io::Error::from(nix::errno::Errno::ENOSPC);

@@ -1,0 +1,177 @@
+//! Measures a server's files for [`plan_space`], and finds those that a purge for space removes.
+
+use std::collections::HashSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use zkd_proto::log;
+use zkd_replication::storage::{Dir, Disk, RealDisk, StorageError, purge_for_space};
+
+use super::plan::{Demand, SpacePlan, VolumeUse, plan_space};
+use crate::storage::auto_discarded;
+
+/// The plan for both volumes of a server, with the files that it removes.
+#[derive(Debug, Default)]
+pub(in crate::storage) struct SpaceRemedy {
+    pub(super) plan: SpacePlan,
+    files: HashSet<String>,
+    discarded_dirs: Vec<PathBuf>,
+}
+
+/// Volume that holds the files of one directory, or of both.
+pub(super) struct Volume {
+    pub(super) dirs: &'static [Dir],
+    pub(super) free: u64,
+    pub(super) demand: Demand,
+}
+
+/// File or directory that a purge may remove.
+enum Candidate {
+    File(Dir, String),
+    Discarded(PathBuf),
+}
+
+impl SpaceRemedy {
+    /// Adds the plan of one volume.
+    pub(super) fn add(
+        &mut self,
+        disk: &RealDisk,
+        volume: &Volume,
+        retain_count: usize,
+    ) -> Result<(), StorageError> {
+        // A discarded directory may have the only copy of its writes, so obsolete files go first.
+        let obsolete = unneeded_files(disk, retain_count)?;
+        let retained = unneeded_files(disk, 1)?.into_iter().skip(obsolete.len());
+        let discarded =
+            (volume.dirs.iter()).flat_map(|dir| auto_discarded::list(&disk.path(*dir, "")));
+        let mut discarded = Vec::from_iter(discarded);
+        discarded.sort();
+        discarded.dedup();
+
+        let mut candidates = obsolete;
+        candidates.extend(
+            discarded
+                .into_iter()
+                .map(|(_, dir)| Candidate::Discarded(dir)),
+        );
+        let obsolete_count = candidates.len();
+        candidates.extend(retained);
+
+        let sizes = Vec::from_iter(
+            candidates
+                .iter()
+                .map(|candidate| candidate.bytes_on(disk, volume)),
+        );
+        let usage = VolumeUse {
+            obsolete: sizes[..obsolete_count].iter().sum(),
+            retained: sizes[obsolete_count..].iter().sum(),
+            ..needed_files(disk, volume, &candidates)
+        };
+        let plan = plan_space(usage, volume.demand, retain_count);
+        self.plan.shortage = self.plan.shortage.max(plan.shortage);
+        self.plan.is_snapshot_due |= plan.is_snapshot_due;
+
+        let mut missing = plan.purge_bytes;
+        for (candidate, bytes) in candidates.into_iter().zip(sizes) {
+            if missing == 0 {
+                break;
+            }
+            missing = missing.saturating_sub(bytes);
+            match candidate {
+                // A snapshot on another volume goes too, because it needs the logs that follow it.
+                Candidate::File(Dir::Log, _) if !volume.dirs.contains(&Dir::Log) => {}
+                Candidate::File(_, name) => _ = self.files.insert(name),
+                Candidate::Discarded(dir) => self.discarded_dirs.push(dir),
+            }
+        }
+        Ok(())
+    }
+
+    pub(in crate::storage) fn removes_files(&self) -> bool {
+        !self.files.is_empty() || !self.discarded_dirs.is_empty()
+    }
+
+    /// Removes the planned files, as far as the newest snapshot still does not need them. No
+    /// truncation may run meanwhile.
+    pub(in crate::storage) fn purge(&self, disk: &RealDisk) {
+        let mut removed = auto_discarded::remove(&self.discarded_dirs);
+        match purge_for_space(disk, 1, |_, name| self.files.contains(name)) {
+            Ok(names) => removed.extend(names),
+            Err(error) => log::warn!(
+                peer = "disk",
+                %error,
+                "Error occurred while purging a disk that is nearly full"
+            ),
+        }
+        if !removed.is_empty() {
+            log::warn!(
+                "the disk is nearly full; purged the oldest files, which the current data does not \
+                 need: {}. To keep more history, enlarge the volume",
+                removed.join(", ")
+            );
+        }
+    }
+}
+
+impl Candidate {
+    fn bytes_on(&self, disk: &RealDisk, volume: &Volume) -> u64 {
+        match self {
+            Self::File(dir, name) if volume.dirs.contains(dir) => own_bytes(&disk.path(*dir, name)),
+            Self::File(..) => 0,
+            Self::Discarded(dir) => own_bytes(dir),
+        }
+    }
+}
+
+/// Returns the files that the `retain_count` newest snapshots do not need, oldest first.
+fn unneeded_files(disk: &RealDisk, retain_count: usize) -> Result<Vec<Candidate>, StorageError> {
+    let mut files = Vec::new();
+    purge_for_space(disk, retain_count, |dir, name| {
+        files.push(Candidate::File(dir, name.to_owned()));
+        false
+    })?;
+    Ok(files)
+}
+
+/// Measures the snapshots and logs on `volume` that are not among the `candidates`.
+fn needed_files(disk: &RealDisk, volume: &Volume, candidates: &[Candidate]) -> VolumeUse {
+    let unneeded = candidates.iter().filter_map(|candidate| match candidate {
+        Candidate::File(_, name) => Some(name),
+        Candidate::Discarded(_) => None,
+    });
+    let unneeded: HashSet<_> = unneeded.collect();
+
+    let mut usage = VolumeUse {
+        free: volume.free,
+        ..VolumeUse::default()
+    };
+    for &dir in volume.dirs {
+        let names = disk.list(dir).unwrap_or_default();
+        for name in names.iter().filter(|name| !unneeded.contains(name)) {
+            let sum = match (dir, name.split_once('.')) {
+                (Dir::Snap, Some(("snapshot", _))) if name.ends_with(".tmp") => {
+                    &mut usage.unfinished
+                }
+                (Dir::Snap, Some(("snapshot", _))) => &mut usage.newest_snapshot,
+                (Dir::Log, Some(("log", _))) => &mut usage.current_logs,
+                _ => continue,
+            };
+            *sum += own_bytes(&disk.path(dir, name));
+        }
+    }
+    usage
+}
+
+/// Returns the bytes that removing `path` frees. A transaction log is sparse, and a backup may have
+/// a hard link to a file.
+fn own_bytes(path: &Path) -> u64 {
+    match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => {
+            let entries = fs::read_dir(path).into_iter().flatten().flatten();
+            entries.map(|entry| own_bytes(&entry.path())).sum()
+        }
+        Ok(found) if found.nlink() == 1 => found.blocks() * 512,
+        _ => 0,
+    }
+}
