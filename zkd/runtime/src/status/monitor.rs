@@ -249,12 +249,15 @@ fn emit_namespaces(metrics: &Metrics, emit: &mut impl FnMut(&str, Number)) {
     }
 }
 
-/// Sanitizes a znode name for use in a metric name, so that it cannot break a line or a column.
+/// Escapes a znode name for use in a metric name, so that it cannot break a line or a column. An
+/// escaped character keeps its code, so that different namespaces are not added up.
 fn sanitize(name: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.');
-    name.chars()
-        .map(|c| if is_plain(c) { c } else { '_' })
-        .collect()
+    let escape = |character: char| match character {
+        '-' | '.' | '_' => character.to_string(),
+        _ if character.is_alphanumeric() => character.to_string(),
+        _ => format!("_x{:x}_", u32::from(character)),
+    };
+    name.chars().map(escape).collect()
 }
 
 /// Emits the gauges that every serving server has.
