@@ -10,7 +10,7 @@ use std::process::{Child, ChildStdin, Command, Output, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::harness::{Address, Node, until_uninterrupted};
+use crate::harness::{Address, Ensemble, Node, retry, until_uninterrupted};
 
 /// An unknown command that is sent after each real one. Its error message marks the end of the
 /// output.
@@ -171,6 +171,38 @@ fn cli(server: &str, args: &[&str]) -> (Option<i32>, Vec<u8>, String) {
         .unwrap();
     let errors = String::from_utf8(out.stderr).unwrap();
     (out.status.code(), out.stdout, errors)
+}
+
+#[test]
+fn a_script_may_have_a_byte_order_mark_and_stops_at_an_undecodable_line() {
+    let mut node = Node::standalone("");
+    node.start();
+    let mut shell = Shell::start(&node.address.client());
+    let script = b"\xef\xbb\xbfcreate /a\r\ncreate /b\rcreate /c\ncreate /\xe4\ncreate /d\n";
+    shell.commands.write_all(script).unwrap();
+    drop(shell.commands);
+
+    let output = std::io::read_to_string(shell.output).unwrap();
+    assert!(output.contains("stdin, line 3: "), "{output}");
+    assert_eq!(shell.child.wait().unwrap().code(), Some(2));
+    let mut names = node.connect().children("/");
+    names.sort();
+    assert_eq!(names, ["a", "b", "c", "zookeeper"]);
+}
+
+#[test]
+fn a_server_without_a_quorum_is_not_mistaken_for_a_tls_port() {
+    let mut ensemble = Ensemble::new(3, "");
+    let node = &mut ensemble.nodes[0];
+    node.spawn();
+    node.await_event(|event| matches!(event, zkd::event::PeerEvent::Vote { .. }).then_some(()));
+
+    let errors = retry(|| {
+        let (code, _, errors) = cli(&node.address.client(), &["ls", "/"]);
+        assert!(code == Some(4) && !errors.contains("TLS"), "{errors}");
+        errors.contains("because").then_some(errors)
+    });
+    assert!(errors.contains("not currently serving"), "{errors}");
 }
 
 #[test]

@@ -28,10 +28,10 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// How long to wait for the response to `closeSession`. If the request is lost, the session expires
 /// later.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Error text for a plaintext connection that closes during the handshake, which is also how a
-/// TLS-only port reacts.
-const CLOSED_IN_HANDSHAKE_MESSAGE: &str =
-    "closed the connection without a session; if this port requires TLS, use --tls, --ca or --cert";
+/// Error text for a connection that closes during the handshake.
+const CLOSED_IN_HANDSHAKE_MESSAGE: &str = "closed the connection without a session";
+/// How long to wait for the `srvr` response that explains such a close.
+const EXPLANATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Size of the read buffer in bytes.
 const READ_BUFFER_SIZE: usize = 64 << 10;
 
@@ -389,6 +389,11 @@ impl SharedSession {
                 Err(error) => Some(error.to_string()),
             };
 
+            let failure = failure.map(|reason| match reason.as_str() {
+                CLOSED_IN_HANDSHAKE_MESSAGE => reason + self.explain_close(host, *port),
+                _ => reason,
+            });
+
             let mut state = self.state.lock();
             if matches!(
                 state.status,
@@ -410,6 +415,31 @@ impl SharedSession {
                 self.changed.wait_for(&mut state, RETRY_DELAY);
             }
         }
+    }
+
+    /// Returns a clause on why a server closes connections in the handshake. A server without a
+    /// quorum and a TLS-only port both do that, but only the former responds to `srvr`.
+    fn explain_close(&self, host: &str, port: u16) -> &'static str {
+        let tls = self.options.security.tls.as_ref();
+        let mut response = [0; 512];
+        let received =
+            Transport::connect(host, port, tls, EXPLANATION_TIMEOUT).and_then(|mut stream| {
+                stream.send(b"srvr")?;
+                stream.read_within(EXPLANATION_TIMEOUT, &mut response)
+            });
+
+        let text = String::from_utf8_lossy(&response);
+        if text.contains("not currently serving requests") {
+            return ", because it is not currently serving requests; `zkd status` shows why";
+        }
+        let is_closed = match received {
+            Ok(count) => count == 0,
+            Err(error) => error.kind() == ErrorKind::ConnectionReset,
+        };
+        if is_closed && tls.is_none() {
+            return "; if this port requires TLS, use --tls, --ca or --cert";
+        }
+        ""
     }
 
     /// Runs one connection until it closes. Returns the reason if it never established a session.
@@ -477,9 +507,6 @@ impl SharedSession {
 
             let wait = wait.max(Duration::from_millis(1));
             let count = match reader.read_within(wait, &mut buffer) {
-                Ok(0) if reader.is_secure() => {
-                    return "closed the connection without a session".to_owned();
-                }
                 Ok(0) => return CLOSED_IN_HANDSHAKE_MESSAGE.to_owned(),
                 // The server closed the connection with unread data.
                 Err(error) if error.kind() == ErrorKind::ConnectionReset && !reader.is_secure() => {

@@ -40,7 +40,7 @@ impl Completer for ShellCompleter {
     ) -> rustyline::Result<(usize, Vec<String>)> {
         let before = &line[..at];
         let start = before
-            .rfind(char::is_whitespace)
+            .rfind(super::grammar::is_blank)
             .map_or(0, |blank| blank + 1);
         let word = &before[start..];
         let found = if word.starts_with('/') {

@@ -377,9 +377,15 @@ impl CommandLine {
     }
 }
 
-/// Splits a line at whitespace. A token that starts with a quote extends to the matching quote.
+/// Returns true for the characters that separate words. As in zkCli, these are only ASCII's, so a
+/// no-break space is part of a path or a value.
+pub(super) fn is_blank(character: char) -> bool {
+    matches!(character, ' ' | '\t'..='\r')
+}
+
+/// Splits a line at blanks. A token that starts with a quote extends to the matching quote.
 pub(super) fn tokenize(line: &str) -> Result<Vec<String>, String> {
-    let (mut words, mut rest) = (Vec::new(), line.trim_start());
+    let (mut words, mut rest) = (Vec::new(), line.trim_start_matches(is_blank));
     while let Some(first) = rest.chars().next() {
         let (word, after) = if matches!(first, '"' | '\'') {
             let inside = &rest[1..];
@@ -387,10 +393,10 @@ pub(super) fn tokenize(line: &str) -> Result<Vec<String>, String> {
             let end = end.ok_or("unterminated quote")?;
             (&inside[..end], &inside[end + 1..])
         } else {
-            rest.split_at(rest.find(char::is_whitespace).unwrap_or(rest.len()))
+            rest.split_at(rest.find(is_blank).unwrap_or(rest.len()))
         };
         words.push(word.to_owned());
-        rest = after.trim_start();
+        rest = after.trim_start_matches(is_blank);
     }
     Ok(words)
 }
@@ -417,6 +423,12 @@ mod tests {
             ),
             ("set /a it's", &["set", "/a", "it's"]),
             ("set /a ''", &["set", "/a", ""]),
+            ("\tls\u{b}\u{c}/a\r", &["ls", "/a"]),
+            ("deleteall /a\u{a0}", &["deleteall", "/a\u{a0}"]),
+            (
+                "set /a \u{3000}b\u{2028}c",
+                &["set", "/a", "\u{3000}b\u{2028}c"],
+            ),
         ] {
             assert_eq!(tokenize(line).unwrap(), expected, "{line}");
         }

@@ -30,7 +30,7 @@ use zkd_runtime::status::VERSION;
 
 use self::editor::Terminal;
 use self::error::ShellError;
-use self::grammar::{CommandLine, OnOff, ShellCommand, tokenize};
+use self::grammar::{CommandLine, OnOff, ShellCommand, is_blank, tokenize};
 use self::output::Output;
 use self::requests::TypedRequests;
 use self::znodes::{ShellResult, resolve_path};
@@ -87,6 +87,15 @@ pub(crate) struct ShellArgs {
     /// Keep trying to connect until the timeout, instead of trying each server once.
     #[arg(long = "waitforconnection")]
     is_patient: bool,
+
+    /// Run `addauth` in each new session, as in digest:USER:PASSWORD. Each line is one identity.
+    #[arg(
+        long,
+        value_name = "SCHEME:CREDENTIALS",
+        env = "ZKD_AUTH",
+        hide_env_values = true
+    )]
+    auth: Option<String>,
 
     #[command(flatten)]
     access: SecurityArgs,
@@ -155,6 +164,8 @@ pub(crate) fn run(args: &ShellArgs) -> ExitStatus {
         },
         on_event: Arc::new(|_| ()),
         session: None,
+        identities: args.auth.clone().unwrap_or_default(),
+        is_authenticated: false,
         connect_string: args.server.clone(),
         servers,
         history: Vec::new(),
@@ -180,19 +191,7 @@ pub(crate) fn run(args: &ShellArgs) -> ExitStatus {
         return shell.finish();
     }
 
-    for line in io::stdin().lock().lines() {
-        match line {
-            Ok(line) => shell.run_line(&line),
-            Err(error) => {
-                print_stderr(&format!("stdin: {error}"));
-                shell.exit_status = ExitStatus::InvalidInput;
-                break;
-            }
-        }
-        if shell.should_quit {
-            break;
-        }
-    }
+    shell.run_script(io::stdin().lock());
     shell.finish()
 }
 
@@ -215,6 +214,10 @@ struct Shell {
     on_event: EventCallback,
     /// The session, opened by the first command that needs it.
     session: Option<Arc<Session>>,
+    /// The value of `--auth`.
+    identities: String,
+    /// Whether the session has these identities.
+    is_authenticated: bool,
     /// The connect string as typed, for the prompt.
     connect_string: String,
     servers: ConnectString,
@@ -274,6 +277,29 @@ impl Shell {
         self.finish()
     }
 
+    /// Runs the lines of a script. An unreadable line ends it, because later lines may depend on it.
+    fn run_script(&mut self, script: impl BufRead) {
+        for (line, number) in script.lines().zip(1u64..) {
+            let line = match line {
+                Ok(line) => line,
+                Err(error) => {
+                    let cause =
+                        format!("error: stdin, line {number}: {error}; the script stops here");
+                    return self.report_error(&ShellError::usage(cause));
+                }
+            };
+
+            // Concatenated scripts can each have a byte order mark. As in zkCli, a carriage return
+            // ends a command too.
+            for command in line.trim_start_matches('\u{feff}').split('\r') {
+                self.run_line(command);
+                if self.should_quit {
+                    return;
+                }
+            }
+        }
+    }
+
     fn finish(self) -> ExitStatus {
         if let Some(link) = &self.session {
             link.close();
@@ -294,7 +320,7 @@ impl Shell {
 
     /// Runs a command line and adds it to the history.
     fn run_line(&mut self, line: &str) {
-        if line.trim().is_empty() {
+        if line.chars().all(is_blank) {
             return;
         }
         match tokenize(line) {
@@ -377,14 +403,27 @@ impl Shell {
                 self.session_or_open().close();
                 Ok(())
             }
-            verb => run_server_command(
-                verb,
-                TypedRequests {
-                    session: &self.session_or_open(),
-                },
-                out,
-            ),
+            verb => {
+                let session = &self.session_or_open();
+                self.authenticate(session)?;
+                run_server_command(verb, TypedRequests { session }, out)
+            }
         }
+    }
+
+    /// Gives a new session the identities of `--auth`.
+    fn authenticate(&mut self, session: &Session) -> ShellResult {
+        if self.is_authenticated {
+            return Ok(());
+        }
+        for identity in self.identities.lines() {
+            let parts = identity.split_once(':');
+            let expected = || ShellError::usage("--auth: expected SCHEME:CREDENTIALS");
+            let (scheme, credentials) = parts.ok_or_else(expected)?;
+            znodes::add_auth(TypedRequests { session }, scheme, Some(credentials))?;
+        }
+        self.is_authenticated = true;
+        Ok(())
     }
 
     fn connect(&mut self, servers: Option<&str>) -> ShellResult {
@@ -395,6 +434,7 @@ impl Shell {
         if let Some(link) = self.session.take() {
             link.close();
         }
+        self.is_authenticated = false;
         Ok(self.session_or_open().wait_connected()?)
     }
 
