@@ -1,7 +1,11 @@
+import static org.junit.jupiter.api.Assertions.assertAll;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
 import static org.junit.platform.engine.discovery.DiscoverySelectors.selectClass;
 
 import java.util.List;
@@ -29,11 +33,12 @@ class SweepTest {
         List<String> failures =
                 listener.getSummary().getFailures().stream()
                         .map(failure -> failure.getException().toString())
+                        .map(text -> text.replaceAll("(?s).*Multiple Failures.*(collected).*", "$1"))
                         .map(text -> text.replaceAll(".*Error: (.*)( ==>|: the test's body sent no).*", "$1"))
                         .sorted()
                         .collect(Collectors.toList());
         assertEquals(
-                List.of("dead worker", "in the teardown", "in the thread", "no fault was tried"),
+                List.of("collected", "dead worker", "in the teardown", "in the thread", "no fault was tried"),
                 failures);
         assertEquals(1, listener.getSummary().getTestsAbortedCount());
     }
@@ -64,6 +69,23 @@ class SweepTest {
         void addedTypeIsGivingUp() {
             assertThrows(IllegalStateException.class, this::read);
             throw new UnsupportedOperationException();
+        }
+
+        @ZkLabSweep(inject = LOST_READ)
+        void wrappedAndCollectedErrorsAreGivingUp() {
+            Exception injected = assertThrows(IllegalStateException.class, this::read);
+            assertAll(
+                    () -> assertAll(() -> { throw injected; }),
+                    () -> assertDoesNotThrow(() -> { throw injected; }),
+                    () -> assertInstanceOf(KeeperException.NoNodeException.class, injected.getCause()),
+                    () -> fail(injected),
+                    () -> { throw new AssertionError(injected); },
+                    () -> { throw new KeeperException.NoNodeException(); });
+        }
+
+        @ZkLabSweep(inject = LOST_READ)
+        void failedCheckAmongCollectedErrors() {
+            assertAll(this::read, () -> fail("collected"));
         }
 
         @ZkLabSweep(inject = LOST_READ)

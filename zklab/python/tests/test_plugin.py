@@ -2,6 +2,7 @@
 
 import builtins
 import threading
+import unittest
 
 import pytest
 from kazoo.client import KazooClient
@@ -321,6 +322,36 @@ def test_only_explicit_causes_count_but_any_failed_check_does():
     assert errors.failed_check(error) is None
     loss.__context__ = check = AssertionError()
     assert errors.failed_check(error) is check
+
+
+EXPECTING_BLOCKS = {
+    "raises": lambda: pytest.raises(KeyError),
+    "match": lambda: pytest.raises(Exception, match="no such znode"),
+    "check": lambda: pytest.raises(Exception, check=lambda _: False),
+    "group": lambda: pytest.RaisesGroup(KeyError),
+    "warns": lambda: pytest.warns(UserWarning),
+    "deprecated": pytest.deprecated_call,
+    "unittest": lambda: unittest.TestCase().assertRaisesRegex(Exception, "no such znode"),
+}
+
+
+@pytest.mark.parametrize("block", EXPECTING_BLOCKS.values(), ids=EXPECTING_BLOCKS)
+def test_a_block_that_expects_something_else_only_wraps_a_connection_error(block):
+    for raised, gives_up in (ConnectionLoss(), True), (ValueError(), False), (AssertionError(), False):
+        for thrown in raised, builtins.ExceptionGroup("tasks", [raised]):
+            with pytest.raises(BaseException) as caught, block():
+                raise thrown
+            assert errors.is_caused_by(caught.value, errors.CONNECTION_ERRORS) == gives_up
+            assert errors.failed_check(caught.value) is (raised if isinstance(raised, AssertionError) else None)
+
+    # A block that raises nothing has failed its check, even in the handler of a connection error.
+    with pytest.raises(BaseException) as caught:
+        try:
+            raise ConnectionLoss
+        except ConnectionLoss:
+            with block():
+                pass
+    assert errors.failed_check(caught.value) is caught.value
 
 
 def test_finally_is_clean_up_but_a_handler_is_not():

@@ -33,6 +33,7 @@ CONNECTION_ERRORS = frozenset(
 )
 # Base types of all errors of the client libraries.
 CLIENT_ERRORS = frozenset({"kazoo.exceptions.KazooException", "aiozk.exc.ZKError"})
+_FRAMEWORK_MODULES = ("_pytest.", "unittest.")
 
 
 def type_name(kind: type | str) -> str:
@@ -47,7 +48,7 @@ def failed_check(error: BaseException) -> BaseException | None:
     """Returns the failed check that an error is, wraps, or has replaced in a `finally` block."""
     related = [error]
     for one in related:
-        if isinstance(one, (AssertionError, pytest.fail.Exception)) and not is_skip(one):
+        if isinstance(one, (AssertionError, pytest.fail.Exception)) and not is_skip(one) and _wrapped(one) is None:
             return one
         others = [one.__cause__, one.__context__, *_members(one)]
         related += [other for other in others if other is not None and other not in related]
@@ -62,8 +63,7 @@ def is_caused_by(error: BaseException, types: Collection[str]) -> bool:
             return all(is_caused_by(member, types) for member in members)
         if any(type_name(base) in types for base in type(one).__mro__):
             return not _is_recipe_timeout(one)
-        if one.__cause__ is not None and one.__cause__ not in chain:
-            chain.append(one.__cause__)
+        chain += [cause for cause in (one.__cause__, _wrapped(one)) if cause is not None and cause not in chain]
     return False
 
 
@@ -87,6 +87,17 @@ def _is_from_finally(error: BaseException, earlier: BaseException) -> bool:
         return False
     blocks = (node for node in ast.walk(module) if isinstance(node, ast.Try) and node.finalbody)
     return any(one.lineno <= caught.tb_lineno < one.finalbody[0].lineno <= line <= (one.end_lineno or 0) for one in blocks)
+
+
+def _wrapped(error: BaseException) -> BaseException | None:
+    """Returns the exception that a block such as `pytest.raises` or `pytest.warns` has rejected with `error`."""
+    for frame, _ in reversed(list(traceback.walk_tb(error.__traceback__))):
+        if not frame.f_globals.get("__name__", "").startswith(_FRAMEWORK_MODULES):
+            break
+        # Without an exception of the block, the context is merely one that is being handled.
+        if frame.f_code.co_name == "__exit__" and any(local is error.__context__ for local in frame.f_locals.values()):
+            return error.__context__
+    return None
 
 
 def _members(error: BaseException) -> tuple[BaseException, ...]:
