@@ -7,6 +7,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::thread::{self, JoinHandle};
 
+use anstream::adapter::strip_str;
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde::{Deserialize, Serialize};
@@ -94,7 +95,7 @@ fn record(
         }
         lines.push_back(OutputLine {
             t_us: now_us().saturating_sub(start_us),
-            text: String::from_utf8_lossy(partial).trim_end().to_owned(),
+            text: plain_text(partial).trim_end().to_owned(),
         });
         partial.clear();
     };
@@ -164,12 +165,26 @@ pub(crate) fn read_end(log: &Path, bytes: u64) -> io::Result<String> {
 
     let mut end = Vec::new();
     file.take(bytes).read_to_end(&mut end)?;
-    Ok(String::from_utf8_lossy(&end).into_owned())
+    Ok(plain_text(&end))
+}
+
+/// Decodes a program's output, and drops its colors and other control sequences. A sequence that
+/// was cut off ends with its line.
+fn plain_text(output: &[u8]) -> String {
+    let text = String::from_utf8_lossy(output);
+    let lines = text.split('\n').map(|line| strip_str(line).to_string());
+    Vec::from_iter(lines).join("\n")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn colors_and_links_are_dropped() {
+        let output = "\x1b[1;31mFAILED\x1b[0m \x1b]8;;file:a\x07ä\x1b]8;;\x07\n\x1b]0;cut\n\tnext";
+        assert_eq!(plain_text(output.as_bytes()), "FAILED ä\n\n\tnext");
+    }
 
     #[test]
     fn finishes_while_a_leftover_process_holds_the_pipe() {

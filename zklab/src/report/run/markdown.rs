@@ -1,6 +1,7 @@
 //! Writes verdicts as Markdown, for a CI job summary or a comment, and comparisons of runs as a
 //! table.
 
+use anstream::adapter::strip_str;
 use zklab_base::time_text::{format_ms, format_offset};
 use zklab_ensemble::account::Account;
 use zklab_scenario::artifacts::read::RunData;
@@ -20,6 +21,7 @@ use crate::report::takeover::describe_outcome;
 
 /// Escapes text so that Markdown shows it as it is, in a table cell, a list item or a paragraph.
 pub(super) fn cell(text: &str) -> String {
+    let text = strip_str(text).to_string();
     let text = text.trim_start().replace(['\n', '\r'], " ");
     let number_end = text.find(|character: char| !character.is_ascii_digit());
 
@@ -51,7 +53,7 @@ pub(super) fn cell(text: &str) -> String {
 
 /// Formats text as inline code.
 pub(super) fn code(text: &str) -> String {
-    let text = text.replace(['\n', '\r'], " ");
+    let text = strip_str(text).to_string().replace(['\n', '\r'], " ");
     let fence = "`".repeat(longest_backtick_run(&text) + 1);
     let padding = if text.contains('`') { " " } else { "" };
     format!("{fence}{padding}{text}{padding}{fence}")
@@ -294,7 +296,7 @@ fn last_output(program: &ProgramResult) -> String {
         return String::new();
     }
 
-    let output = program.tail.join("\n");
+    let output = strip_str(&program.tail.join("\n")).to_string();
     let fence = "`".repeat(longest_backtick_run(&output).max(2) + 1);
     let command = code(&program.command);
     format!("\nLast output of {command}:\n\n{fence}text\n{output}\n{fence}\n")
@@ -340,6 +342,7 @@ mod tests {
                 r"\~a\~ \`b\` \&lt; &lt;c> \$d\$ \|",
             ),
             ("# a\nb #", r"\# a b \#"),
+            ("\u{1b}[31mred\u{1b}[0m", "red"),
             ("- a", r"\- a"),
             ("12. a", r"12\. a"),
             ("no_writes_max 1.5 s - 2. x", "no_writes_max 1.5 s - 2. x"),
