@@ -133,7 +133,8 @@ fn short_template(root: &Command) -> String {
         let _ = writeln!(text, "  {name}  {}", about.unwrap_or_default());
     }
 
-    text + "\nFaults: kill, restart, pause, isolate, partition, link, disk, clock, expire\n\n\
+    text + "\nFaults: kill, restart, pause, isolate, partition, throttle, link, disk, clock,\n        \
+            expire\n\n\
             `zklab --help` lists all commands, and `zklab COMMAND -h` explains one."
 }
 

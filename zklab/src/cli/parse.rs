@@ -46,6 +46,11 @@ pub(crate) fn parse(
     }
 
     let mut root = help::shorten_help(root, &words);
+    if words.is_empty() {
+        // clap counts a value from the environment as an argument, and would then report an error.
+        root = root.mut_arg("lab", |lab| lab.env(None));
+    }
+
     let action = words.first().filter(|verb| options_of(verb).is_some());
     let mut parsed = root.try_get_matches_from_mut(args);
     let is_literal = words.contains(&"--") || args.iter().any(|arg| arg.to_str().is_none());
