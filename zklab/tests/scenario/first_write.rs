@@ -30,6 +30,33 @@ async def before_request(data, client):
         raise EOFError
 "#;
 
+/// Delays the response to the close of the first session until the leader has lost its followers.
+const LOSE_LEADER_AFTER_WRITE: &str = r#"
+import os, sys
+if sys.argv[1] == "serve":
+    open(f"{DIR}/pid-{os.getpid()}", "w")
+async def await_metrics(is_wanted):
+    while True:
+        reader, writer = await asyncio.open_connection(address, hidden_port)
+        writer.write(b"mntr")
+        if is_wanted(await reader.read()):
+            return
+        await asyncio.sleep(0.02)
+async def before_request(data, client):
+    if data[8:12] == (-11).to_bytes(4, signed=True) and not os.path.exists(DIR + "/paused"):
+        open(DIR + "/paused", "x")
+        await await_metrics(lambda text: b"zk_synced_followers\t2" in text)
+        client.writer.close = lambda: None
+        followers = {int(name[4:]) for name in os.listdir(DIR) if name.startswith("pid-")} - {os.getppid()}
+        for pid in followers:
+            os.kill(pid, signal.SIGSTOP)
+        await await_metrics(lambda text: b"not currently serving" in text)
+        client.writer.write((16).to_bytes(4) + data[4:8] + bytes(12))
+        await client.read()
+        for pid in followers:
+            os.kill(pid, signal.SIGCONT)
+"#;
+
 fn up(lab: &LabFixture, hook: &str) -> (i32, String) {
     let server = relayed_server::write(lab, hook);
     // With this tick, the followers give up a paused leader before the lab gives up its write.
@@ -57,6 +84,14 @@ fn write_is_repeated_if_its_leader_is_replaced() {
 #[test]
 fn no_znode_remains_if_the_leader_is_replaced_before_the_session_closes() {
     assert_starts_without_first_leader("(-11).to_bytes(4, signed=True)");
+}
+
+#[test]
+fn start_waits_for_the_next_leader_if_the_first_is_lost_after_the_write() {
+    let lab = LabFixture::new();
+    let (code, text) = up(&lab, LOSE_LEADER_AFTER_WRITE);
+    assert!(lab.dir().join("paused").exists(), "{text}");
+    assert!(code == 0 && !text.contains("epoch 1)"), "{code}: {text}");
 }
 
 #[test]

@@ -24,6 +24,7 @@ async def copy(source, sink, before):
     finally:
         sink.close()
 async def serve(reader, writer):
+    reader.writer = writer
     try:
         from_server, to_server = await asyncio.open_connection(address, hidden_port)
         await asyncio.gather(copy(reader, to_server, before_request), copy(from_server, writer, lambda *_: asyncio.sleep(0)))
@@ -35,8 +36,8 @@ asyncio.run(main())
 "#;
 
 /// Writes the server program, and returns its path. `hook` is Python that defines
-/// `async def before_request(data, client)`, and may use the fixture's directory `DIR`. The relay is
-/// a child of the server.
+/// `async def before_request(data, client)`, and may use the fixture's directory `DIR`. `client.writer`
+/// sends bytes to the client. The relay is a child of the server.
 pub(crate) fn write(lab: &LabFixture, hook: &str) -> String {
     let zkd = std::path::Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     let dir = lab.dir();

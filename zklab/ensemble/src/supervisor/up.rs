@@ -42,6 +42,8 @@ use crate::syscall::seccomp;
 const FIRST_WRITE_ZNODE: &str = "/zklab-ready";
 /// Timeout for asking a server for its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time that the lab may take to notice the loss of a leader whose connection has failed.
+const LEADER_LOSS_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Time to wait for an application to exit at once, as a shell does for an unknown command.
 const APP_EARLY_EXIT_WAIT: Duration = Duration::from_millis(50);
@@ -212,6 +214,13 @@ async fn start_servers(
     } = await_ready(ensemble, limit, &progress).await?;
 
     let server = server_name(ensemble).await;
+    // The leader may have been lost since the first write.
+    let is_serving = |lab: &Ensemble| {
+        let views = lab.reported_states();
+        lab.serving_leader().is_some() && views.iter().all(|(_, view)| view.serving)
+    };
+    wait_unless_server_exits(ensemble, limit, "not every node is serving", is_serving).await?;
+
     let mut report = report(lab, request, server, steps, zxid, acked_us)?;
     if let (Some(from), Some((_, first))) = (&from, report.phases.first_mut()) {
         // The data was copied during the first phase, so report that time as a phase of its own.
@@ -256,6 +265,12 @@ async fn await_ready(
             ((), Ok(write)) => return Ok(write),
             ((), Err(error)) => error,
         };
+
+        // A leader closes its connections before the lab learns that it has stepped down.
+        let has_new_term = |_: &Ensemble| term() != term_of_write;
+        ensemble
+            .wait_until(Instant::now() + LEADER_LOSS_DELAY_MAX, has_new_term)
+            .await;
 
         let now = Instant::now();
         let cause = if term() == term_of_write {
