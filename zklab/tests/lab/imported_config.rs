@@ -355,3 +355,35 @@ fn upgrade_switches_each_node_to_the_new_server_and_back() {
     let starts = fs::read_to_string(lab.dir().join("starts")).unwrap();
     assert_eq!(starts, "old\nnew\nold\n");
 }
+
+#[test]
+fn a_configuration_with_a_jaas_file_is_imported_from_any_directory() {
+    let lab = LabFixture::new();
+    let dir = lab.dir().join("my job's $HOME");
+    fs::create_dir(&dir).unwrap();
+    let provider = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+    let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
+    for (name, text) in [
+        (
+            "zoo.cfg",
+            format!("dataDir=/none\n{provider}\nsessionRequireClientSASLAuth=true\n"),
+        ),
+        (
+            "java.env",
+            "JVMFLAGS=\"-Djava.security.auth.login.config=$ZOOCFGDIR/jaas.conf\"".to_owned(),
+        ),
+        (
+            "jaas.conf",
+            format!("Server {{ {module} user_app=\"pw\"; }};"),
+        ),
+    ] {
+        fs::write(dir.join(name), text).unwrap();
+    }
+
+    for (cwd, file) in [(lab.dir(), dir.join("zoo.cfg")), (&dir, "zoo.cfg".into())] {
+        let output = lab.command("up --from").arg(file).current_dir(cwd).output();
+        crate::fixture::expect_exit(0, "up --from", &output.unwrap());
+        lab.expect(0, "cli create /a");
+        lab.expect(0, "down");
+    }
+}

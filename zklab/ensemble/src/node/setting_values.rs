@@ -97,7 +97,8 @@ impl ValuePlace {
 
 impl Settings {
     /// Replaces the value of each `zoo.cfg` entry, variable, flag and credential. `replace` returns
-    /// `None` to keep a value. A variable with JVM flags has the values of those.
+    /// `None` to keep a value. A variable with JVM flags has the values of those. JVM flags are split
+    /// at blanks, so a property whose new path has one becomes an entry of `zoo.cfg`.
     ///
     /// # Errors
     /// Fails if `replace` does, or returns a value that a flag cannot have.
@@ -115,15 +116,20 @@ impl Settings {
         for (key, value) in &mut self.config {
             update(ValuePlace::Setting(key.clone()), value)?;
         }
+        let mut moved = Vec::new();
         for (name, value) in &mut self.env {
             if is_flag_variable(name) {
-                *value = update_flags(value, &mut update)?;
+                *value = update_flags(value, &mut update, &mut moved)?;
             } else {
                 update(ValuePlace::Variable(name.clone()), value)?;
             }
         }
         for flags in &mut self.jvm {
-            *flags = update_flags(flags, &mut update)?;
+            *flags = update_flags(flags, &mut update, &mut moved)?;
+        }
+        // An entry takes precedence over a flag, and a later flag over an earlier one.
+        for (key, path) in moved.iter().rev() {
+            self.add_unless_set(key, path);
         }
 
         for identity in &mut self.auth {
@@ -141,7 +147,7 @@ impl Settings {
     /// name a file in each node's directory.
     ///
     /// # Errors
-    /// Fails if a JVM flag would get a path with a blank.
+    /// Fails like [`Self::replace_values`].
     pub fn make_paths_absolute(&mut self) -> Result<(), LabError> {
         self.replace_values(|place, value| {
             let path = Some(Path::new(value)).filter(|path| place.names_file() && path.is_file());
@@ -151,9 +157,16 @@ impl Settings {
     }
 }
 
+/// Returns the key of `zoo.cfg` that sets the system property `name` on the servers of a lab.
+pub(crate) fn key_of_property(name: &str) -> &str {
+    name.strip_prefix("zookeeper.").unwrap_or(name)
+}
+
+/// Returns the updated flags, without those that are `moved` to entries of `zoo.cfg`.
 fn update_flags(
     flags: &str,
     update: &mut impl FnMut(ValuePlace, &mut String) -> Result<(), LabError>,
+    moved: &mut Vec<(String, String)>,
 ) -> Result<String, LabError> {
     let mut updated = String::new();
     for piece in flags.split_inclusive(char::is_whitespace) {
@@ -165,9 +178,14 @@ fn update_flags(
         }
 
         if value.contains(char::is_whitespace) {
-            let name = flag.name.trim_end_matches('=');
-            let cause = format!("the path in {name} has a blank, at which JVM flags are split");
-            return Err(LabError::usage(cause).hint("move the file to a path without blanks"));
+            let Some(property) = flag.property().filter(|name| names_file(name)) else {
+                let name = flag.name.trim_end_matches('=');
+                let cause =
+                    format!("the value of {name} has a blank, at which JVM flags are split");
+                return Err(LabError::usage(cause).hint("pass the setting with --set instead"));
+            };
+            moved.push((key_of_property(property).to_owned(), value));
+            continue;
         }
         updated.extend([flag.name, &value, &piece[word.len()..]]);
     }
@@ -177,6 +195,22 @@ fn update_flags(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_flag_whose_path_gets_a_blank_becomes_an_entry() {
+        let flags = "-Da -Dzookeeper.ssl.keyStore.location=k -Djava.security.auth.login.config=j";
+        let mut settings = Settings {
+            jvm: vec![flags.to_owned()],
+            ..Settings::default()
+        };
+        let move_file = |_: &ValuePlace, name: &str| Ok(Some(format!("/my job/{name}")));
+        settings.replace_values(move_file).unwrap();
+
+        let properties = settings.system_properties();
+        assert_eq!(properties["zookeeper.ssl.keyStore.location"], "/my job/k");
+        assert_eq!(properties["java.security.auth.login.config"], "/my job/j");
+        assert_eq!(settings.jvm, ["-Da "]);
+    }
 
     #[test]
     fn existing_files_get_absolute_paths_in_every_kind_of_setting() {

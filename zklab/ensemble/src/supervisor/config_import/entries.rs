@@ -150,7 +150,10 @@ pub(super) fn read_lines(file: &Path) -> Result<Vec<Entry>, LabError> {
 /// Returns the flags that the scripts assign with plain assignments.
 fn read_flags(dir: &ConfigDir, notes: &mut Vec<String>) -> Result<Vec<Entry>, LabError> {
     let mut shell = ShellVariables::default();
-    let own_dir = dir.path().display().to_string();
+    // A blank in the copy's path would split a flag. Files are looked up in that directory anyway.
+    let own_dir = Some(dir.path().display().to_string());
+    let own_dir = own_dir.filter(|path| !path.contains(char::is_whitespace));
+    let own_dir = own_dir.unwrap_or_else(|| ".".to_owned());
     shell.values.insert("ZOOCFGDIR".to_owned(), own_dir);
 
     let mut scripts = Vec::new();

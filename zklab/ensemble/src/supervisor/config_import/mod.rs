@@ -234,6 +234,11 @@ impl ImportedConfig {
                 })?;
                 self.settings.config.push(setting);
             }
+            // JVM flags are split at blanks.
+            EntrySource::Property if value.contains(char::is_whitespace) => {
+                let key = crate::node::setting_values::key_of_property(&entry.key);
+                self.settings.add_unless_set(key, &value);
+            }
             EntrySource::Property => self.settings.jvm.push(format!("-D{}={value}", entry.key)),
             EntrySource::JvmOption => self.settings.jvm.push(entry.key.clone()),
         }
@@ -265,7 +270,11 @@ impl ImportedConfig {
 
     /// Names the lines that change more in a lab than they do on an Apache server elsewhere.
     fn describe_jvm_properties(&self) -> Option<String> {
-        let keys = self.settings.config.iter().map(|(key, _)| key.as_str());
+        let lines = self
+            .kept
+            .iter()
+            .filter(|entry| matches!(entry.source, EntrySource::Line));
+        let keys = lines.map(|entry| entry.key.as_str());
         let keys = Vec::from_iter(keys.filter(|key| is_jvm_property(key)));
         (!keys.is_empty()).then(|| {
             let keys = keys.join(", ");
