@@ -62,6 +62,10 @@ pub(super) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
             .with_session_timeout(Duration::from_secs(10))
             .with_connection_timeout(TIMEOUT)
             .with_fail_eagerly();
+        let connector = (shell_identities(context).iter())
+            .fold(connector, |connector, (scheme, auth)| {
+                connector.with_auth(scheme, auth.as_bytes())
+            });
         let client = match tokio::time::timeout(TIMEOUT, connector.connect(&cluster)).await {
             Ok(Ok(client)) => client,
             Ok(Err(error)) => return Err(no_session_error(&info, &cluster, &error.to_string())),
@@ -115,8 +119,21 @@ fn zkd_cli(context: &Context, cluster: &str) -> Result<Command, LabError> {
     if !cluster.is_empty() {
         command.args(["-server", cluster]);
         add_sasl_login(context, &mut command)?;
+
+        // Unlike an option, the variable does not appear in the process list.
+        let identities = shell_identities(context).into_iter();
+        let lines = Vec::from_iter(identities.map(|(scheme, auth)| format!("{scheme}:{auth}")));
+        if !lines.is_empty() && std::env::var_os("ZKD_AUTH").is_none() {
+            command.env("ZKD_AUTH", lines.join("\n"));
+        }
     }
     Ok(command)
+}
+
+/// Returns the scheme and the credentials of each identity that the user's commands run with.
+fn shell_identities(context: &Context) -> Vec<(String, String)> {
+    let login = super::lab_login(&context.lab).unwrap_or_default();
+    login.credentials().shell_identities
 }
 
 /// Returns the user name and password of the lab's own clients, if the servers require SASL.
@@ -129,6 +146,18 @@ fn add_sasl_login(context: &Context, command: &mut Command) -> Result<(), LabErr
     let Some((user, password)) = sasl_user(context) else {
         return Ok(());
     };
+
+    let flags = ["CLIENT_JVMFLAGS", "JVMFLAGS"]
+        .into_iter()
+        .flat_map(std::env::var);
+    let is_own_login = |word: String| {
+        let name = word.split('=').next().unwrap_or_default();
+        word.contains("java.security.auth.login.config=")
+            || name.starts_with('-') && name.trim_start_matches('-') == "jaas"
+    };
+    if std::env::args().chain(flags).any(is_own_login) {
+        return Ok(());
+    }
 
     let escape = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
     let text = format!(
@@ -146,9 +175,7 @@ fn add_sasl_login(context: &Context, command: &mut Command) -> Result<(), LabErr
         .and_then(|()| std::fs::rename(&tmp, &file))
         .doing(|| format!("cannot write {}", file.display()))?;
 
-    let own = std::env::var("CLIENT_JVMFLAGS").unwrap_or_default();
-    let flags = format!("-Djava.security.auth.login.config={} {own}", file.display());
-    command.env("CLIENT_JVMFLAGS", flags);
+    command.arg("-jaas").arg(file);
     Ok(())
 }
 

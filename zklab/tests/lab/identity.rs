@@ -96,3 +96,21 @@ fn clients_follow_a_rolling_change_to_required_sasl() {
     lab.expect(0, "kill-leader --restart");
     lab.expect(0, "down");
 }
+
+#[test]
+fn the_shell_has_the_labs_identity_if_authentication_is_enforced() {
+    let lab = LabFixture::new();
+    let enforced = "--set enforce.auth.enabled=true --set enforce.auth.schemes=digest";
+    for (auth, owner) in [("--auth digest:ann:pw", "ann:"), ("", "zklab:")] {
+        lab.expect(0, &format!("up --nodes 1 {enforced} {auth}"));
+        assert_eq!(lab.expect(0, "cli ls /"), "zookeeper\n");
+        lab.expect(0, "cli create /a");
+        lab.expect(0, "cli setAcl /a auth::cdrwa");
+        let acl = lab.expect(0, "cli getAcl /a");
+        assert!(
+            acl.contains(owner) && acl.matches("digest").count() == 1,
+            "{acl}"
+        );
+        lab.expect(0, "down");
+    }
+}

@@ -45,15 +45,30 @@ pub(crate) fn for_nodes(nodes: &[Settings], super_user: &str) -> Result<Credenti
     if !properties.iter().any(lacks_digest) {
         identities.push(("digest".to_owned(), super_user.to_owned()));
     }
-    for text in &first.auth {
-        identities.push(parse_identity(text).map_err(LabError::usage)?);
-    }
+    let given = first
+        .auth
+        .iter()
+        .map(|text| parse_identity(text).map_err(LabError::usage));
+    let given: Vec<_> = given.collect::<Result<_, _>>()?;
+    identities.extend(given.clone());
 
     let sasl = match &first.jaas {
         Some(file) => Some(client_user(file)?),
         None => properties.iter().find_map(required_server_user),
     };
-    Ok(Credentials { sasl, identities })
+
+    // ACLs apply to the shell, unless only the super user can get in.
+    let needs_super_user = given.is_empty() && sasl.is_none() && properties.iter().any(is_required);
+    let shell_identities = if needs_super_user {
+        identities.clone()
+    } else {
+        given
+    };
+    Ok(Credentials {
+        sasl,
+        identities,
+        shell_identities,
+    })
 }
 
 /// Parses `SCHEME:CREDENTIALS`.

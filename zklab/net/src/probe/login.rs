@@ -31,6 +31,9 @@ pub struct Credentials {
     pub sasl: Option<(String, String)>,
     /// Scheme and credentials of each `auth` request.
     pub identities: Vec<(String, String)>,
+    /// The part of `identities` with which the user's shell commands run.
+    #[serde(default)]
+    pub shell_identities: Vec<(String, String)>,
 }
 
 /// Handle of a lab's current credentials. The default is anonymous.
