@@ -52,7 +52,8 @@ pub struct UpArgs {
 pub struct DownArgs {
     /// Name of the lab (default: the value of --lab)
     pub name: Option<String>,
-    /// Stop the servers gracefully and keep their data
+    /// Stop the servers gracefully and keep their data for the next `zklab up`. Only a plain
+    /// `zklab down` deletes it
     #[arg(long)]
     pub keep_data: bool,
     /// Tear down all labs

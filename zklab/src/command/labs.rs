@@ -45,6 +45,7 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, LabErr
         })?;
         let request = Request::Down {
             keep_data: args.keep_data,
+            is_named_by_user: true,
         };
         let report: Option<DownReport> = connection.call(&request, |_| true)?;
         connection.wait_for_supervisor_exit();

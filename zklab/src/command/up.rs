@@ -137,7 +137,10 @@ fn wait_for_ctrl_c_then_stop(context: &Context) -> Result<Exit, LabError> {
     })?;
     signals.wait().doing(cannot)?;
     IS_STOPPING.store(true, Ordering::Relaxed);
-    let report: DownReport = context.request_supervisor(&Request::Down { keep_data: false })?;
+    let report: DownReport = context.request_supervisor(&Request::Down {
+        keep_data: false,
+        is_named_by_user: false,
+    })?;
     ensemble::down(&context.out, &report, false);
     Ok(Exit::Ok)
 }

@@ -471,3 +471,44 @@ fn attached_lab_stops_when_its_command_is_killed() {
         assert!(Instant::now() < deadline, "the lab is still running");
     }
 }
+
+#[test]
+fn only_a_plain_down_deletes_kept_data() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1");
+    lab.expect(0, "cli create /kept value");
+    let kept = lab.json("down --keep-data")["kept"].clone();
+    let kept = Path::new(kept.as_str().unwrap());
+
+    lab.expect(6, "up --nodes 3 --server /bin/false");
+    assert!(kept.join("n1").exists() && !kept.join("n2").exists());
+
+    // A lab also stops by itself when its owner exits.
+    let mut owner = std::process::Command::new("sleep")
+        .arg("600")
+        .spawn()
+        .unwrap();
+    let started = lab
+        .command(&format!("up --nodes 1 --owner {}", owner.id()))
+        .output();
+    owner.kill().unwrap();
+    owner.wait().unwrap();
+    assert!(started.unwrap().status.success());
+    wait_until("the lab has stopped", || {
+        !lab.root().join("default").exists()
+    });
+
+    lab.expect(0, "up --nodes 1");
+    assert_eq!(lab.expect(0, "cli get /kept"), "value\n");
+    lab.expect(0, "down");
+    assert!(!kept.exists());
+}
+
+#[test]
+fn the_short_help_does_not_depend_on_the_selected_lab() {
+    let lab = LabFixture::new();
+    let plain = lab.command("").output().unwrap();
+    let selected = lab.command("").env("ZKLAB_LAB", "other").output().unwrap();
+    assert_eq!(selected, plain);
+    assert!(String::from_utf8_lossy(&[plain.stdout, plain.stderr].concat()).contains("throttle"));
+}

@@ -97,12 +97,35 @@ pub struct Lab {
     znode_owners: znode_owners::OwnerTracker,
     /// The imported znodes and the clients' writes to them, if a case will compare them.
     import: OnceLock<(Arc<ImportedZnodes>, ClientWrites)>,
+    /// The nodes whose directories an earlier lab has kept.
+    inherited_nodes: Vec<NodeId>,
     root: RuntimeDir,
     dir: LabDir,
     /// Lock that marks the lab as owned by this process.
     _lock: LabLock,
     /// Makes the supervisor exit, after a request has stopped the lab.
     shutdown: mpsc::Sender<()>,
+}
+
+/// The data that a stopping lab deletes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum DataRemoval {
+    Nothing,
+    /// The directories that this lab has created.
+    Created,
+    /// Also those that it has inherited.
+    Everything,
+}
+
+impl DataRemoval {
+    /// Converts the fields of [`Request::Down`].
+    fn requested(keep_data: bool, is_named_by_user: bool) -> Self {
+        match (keep_data, is_named_by_user) {
+            (true, _) => Self::Nothing,
+            (false, false) => Self::Created,
+            (false, true) => Self::Everything,
+        }
+    }
 }
 
 /// Entry point of the supervisor process. Standard input is the connection to the command that
@@ -233,11 +256,11 @@ async fn serve(stream: UnixStream, prepared: Result<(), LabError>) -> Result<(),
                     tokio::spawn(handle_connection(Arc::clone(&lab), CommandConnection::new(stream)));
                 }
             }
-            () = owner::wait_for_exit(owner) => return lab.down(false).await.map(drop),
+            () = owner::wait_for_exit(owner) => return lab.down(DataRemoval::Created).await.map(drop),
             _ = shutdown_requests.recv() => return Ok(()),
-            () = wait_for_lease_close(&mut lease) => return lab.down(false).await.map(drop),
-            _ = terminate.recv() => return lab.down(false).await.map(drop),
-            _ = interrupt.recv() => return lab.down(false).await.map(drop),
+            () = wait_for_lease_close(&mut lease) => return lab.down(DataRemoval::Created).await.map(drop),
+            _ = terminate.recv() => return lab.down(DataRemoval::Created).await.map(drop),
+            _ = interrupt.recv() => return lab.down(DataRemoval::Created).await.map(drop),
         }
     }
 }
@@ -268,7 +291,7 @@ async fn abort_startup(
             None => kept,
         });
     }
-    let stopped = lab.down(false).await.map(drop);
+    let stopped = lab.down(DataRemoval::Created).await.map(drop);
     connection.send_final_response(Err::<(), _>(failure)).await;
     stopped
 }
@@ -364,8 +387,12 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             ensemble.offer_write_pause(&during_us, is_open);
             connection.send_final_response(Ok(())).await;
         }
-        Request::Down { keep_data } => {
-            let report = lab.down(keep_data).await;
+        Request::Down {
+            keep_data,
+            is_named_by_user,
+        } => {
+            let removal = DataRemoval::requested(keep_data, is_named_by_user);
+            let report = lab.down(removal).await;
             connection.send_final_response(report).await;
             // Ignore the error: the process is already exiting.
             let _ = lab.shutdown.send(()).await;
@@ -381,13 +408,20 @@ impl Lab {
         let (mut spec, nodes, net) = up::build_parts(request, &root)?;
         let net_ready_us = now_us();
 
-        let cleanup = CleanupList {
+        let mut cleanup = CleanupList {
             data_dir: spec.data_dir.clone(),
-            nodes: nodes.iter().map(|node| node.id).collect(),
+            nodes: Vec::new(),
             keep_data: spec.keep_data,
             supervisor: std::process::id(),
         };
         let (dir, lock) = root.create_and_lock_lab_dir(&spec.name, &cleanup)?;
+        // The leftovers of a dead lab are gone now, so any data that remains was kept on purpose.
+        let (inherited, created): (Vec<_>, Vec<_>) =
+            nodes.iter().partition(|node| node.dir.exists());
+        let inherited_nodes = Vec::from_iter(inherited.iter().map(|node| node.id));
+        cleanup.nodes = Vec::from_iter(created.iter().map(|node| node.id));
+        dir.save_cleanup_list(&cleanup)?;
+
         log_to(&dir)?;
         spec.login = dir.login();
         for (app, log) in &mut spec.apps {
@@ -457,6 +491,7 @@ impl Lab {
             import: OnceLock::new(),
             ensemble,
             stall,
+            inherited_nodes,
             root,
             dir,
             _lock: lock,
@@ -497,35 +532,41 @@ impl Lab {
     }
 
     /// Stops the servers and removes the lab's files, except for data that is to be kept.
-    async fn down(&self, keep_data: bool) -> Result<DownReport, LabError> {
+    async fn down(&self, removal: DataRemoval) -> Result<DownReport, LabError> {
         let begin = now_us();
         let spec = &self.ensemble.spec;
-        let keep = keep_data || spec.keep_data;
+        let keeps_inherited = removal == DataRemoval::Created && !self.inherited_nodes.is_empty();
+        let keep = removal == DataRemoval::Nothing || spec.keep_data || keeps_inherited;
+
         self.ensemble.forbid_process_starts();
         // Paused clients may outlive the lab, and must be resumed.
         self.ensemble.relay().heal_all().await;
         self.ensemble.stop_all(keep).await?;
         descendants::kill_marked_processes(std::process::id(), &spec.data_dir);
-        let nodes = self.ensemble.ids();
-        let count = nodes.len();
-        self.save_cleanup_list(nodes, keep)?;
+        self.save_cleanup_list(removal)?;
         self.root.remove(&self.dir)?;
+
         Ok(DownReport {
             v: 1,
             cmd: "down".to_owned(),
             lab: spec.name.clone(),
-            nodes: count,
+            nodes: self.ensemble.ids().len(),
             ms: ms(now_us() - begin),
             kept: keep.then(|| spec.data_dir.clone()),
         })
     }
 
     /// Saves the list of what has to be removed with the lab.
-    fn save_cleanup_list(&self, nodes: Vec<NodeId>, keep_data: bool) -> Result<(), LabError> {
+    fn save_cleanup_list(&self, removal: DataRemoval) -> Result<(), LabError> {
+        let spec = &self.ensemble.spec;
+        let mut nodes = self.ensemble.ids();
+        if removal == DataRemoval::Created {
+            nodes.retain(|node| !self.inherited_nodes.contains(node));
+        }
         self.dir.save_cleanup_list(&CleanupList {
-            data_dir: self.ensemble.spec.data_dir.clone(),
+            data_dir: spec.data_dir.clone(),
             nodes,
-            keep_data,
+            keep_data: spec.keep_data || removal == DataRemoval::Nothing,
             supervisor: std::process::id(),
         })
     }

@@ -286,7 +286,10 @@ impl Lab {
         let hang = await_hang(self.root.clone(), self.name.clone());
         let task = tokio::task::spawn_blocking(move || {
             let mut connection = Connection::open(&self.root, &self.name)?;
-            let request = Request::Down { keep_data: false };
+            let request = Request::Down {
+                keep_data: false,
+                is_named_by_user: false,
+            };
             let ended = connection.call::<serde_json::Value>(&request, |_| true);
             connection.wait_for_supervisor_exit();
             drop(self.keepalive_connection);

@@ -190,8 +190,13 @@ impl BenchTarget {
             return Ok(());
         };
         let mut connection = Connection::open(&RuntimeDir::open()?, &lab)?;
-        let _: Option<DownReport> =
-            connection.call(&Request::Down { keep_data: false }, |_| true)?;
+        let _: Option<DownReport> = connection.call(
+            &Request::Down {
+                keep_data: false,
+                is_named_by_user: false,
+            },
+            |_| true,
+        )?;
         connection.wait_for_supervisor_exit();
         Ok(())
     }

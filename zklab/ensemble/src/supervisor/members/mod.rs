@@ -231,7 +231,7 @@ fn create_node(lab: &Lab, spec: &NodeSpec, use_reconfig: bool) -> Result<(), Lab
     event_log.push(now_us(), Some(spec.id), EventSource::Lab, kind);
 
     let started = lab
-        .save_cleanup_list(ensemble.ids(), ensemble.spec.keep_data)
+        .save_cleanup_list(super::DataRemoval::Created)
         .and_then(|()| {
             if use_reconfig {
                 crate::node::config::prepare(spec, ensemble.spec.has_imported_data)?;
@@ -585,6 +585,6 @@ fn unregister_node(
     if !ensemble.spec.keep_data && spec.dir.exists() {
         fs::remove_dir_all(&spec.dir).doing(|| format!("cannot remove {}", spec.dir.display()))?;
     }
-    lab.save_cleanup_list(ensemble.ids(), ensemble.spec.keep_data)?;
+    lab.save_cleanup_list(super::DataRemoval::Created)?;
     Ok(healed)
 }

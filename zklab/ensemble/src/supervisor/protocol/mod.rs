@@ -125,6 +125,10 @@ pub enum Request {
     Down {
         /// Keep the data directory.
         keep_data: bool,
+        /// Whether the user has named this lab for deletion, so that even data from an earlier lab
+        /// goes.
+        #[serde(default)]
+        is_named_by_user: bool,
     },
     /// Inject or heal a fault.
     #[serde(untagged)]
