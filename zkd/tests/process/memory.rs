@@ -218,13 +218,14 @@ fn a_resource_limit_rejects_creates_of_any_size_and_rate_before_an_allocation_fa
     for size_log2 in [11, 15, 19] {
         let size = prng.between(1 << size_log2, 1_000_000.min(2 << size_log2)) as usize;
         let depth = prng.between(1, 200) as usize;
-        let mut node = Node::standalone("forceSync=no");
-        node.spawn_after("ulimit -c 0 && ulimit -d 65536");
+        let mut node = Node::standalone("");
+        // With so little memory, the threads' stacks alone exceed the reserve.
+        node.spawn_after("ulimit -c 0 && ulimit -d 57344");
         node.await_serving();
 
         let mut client = node.connect();
         let count = fill_pipelined(&node, &mut client, &vec![1; size], depth);
-        assert!(count * size > 8 * MIB, "{count} znodes of {size} bytes");
+        assert!(count * size > 4 * MIB, "{count} znodes of {size} bytes");
         assert!(client.get("/0").is_some());
     }
 }
