@@ -254,7 +254,9 @@ fn log_voting_difference(from: ServerId, ours: &View, theirs: Membership, differ
             .may_have_quorum_apart_from(ours.verifier())
     };
     if View::new(theirs).is_ok_and(|theirs| !may_split(&theirs)) {
-        return log::info!("{finding}. Give all servers the same list before the next change");
+        return log::warn!(
+            "{finding}. That is normal during a resize; otherwise correct the lists"
+        );
     }
     log::warn!(
         "{finding}. Servers that count votes differently can elect two leaders and lose \
