@@ -99,6 +99,8 @@ pub(crate) struct SimServer {
     pub(crate) diverged_epoch: Epoch,
     /// Whether the database was removed and has not yet been replaced.
     pub(crate) lost_its_data: bool,
+    /// Whether the files are copies with which the server has not started yet. It has no roster then.
+    pub(crate) has_copied_files: bool,
     /// The operator does not repeat `zkd recover` before this time.
     pub(crate) recovering_until_us: u64,
     /// Whether a lost log volume was reported, and the `identity` files do not record the new one yet.
@@ -251,6 +253,7 @@ impl SimServer {
             has_diverged: false,
             diverged_epoch: Epoch(0),
             lost_its_data: false,
+            has_copied_files: false,
             recovering_until_us: 0,
             has_unrecorded_log_volume: false,
             slow_until_us: 0,
@@ -327,6 +330,8 @@ impl SimServer {
             peer = peer.with_flow_limits(TIGHT_LIMITS);
         }
 
+        self.has_copied_files = false;
+        self.recovering_until_us = 0;
         self.incarnation += 1;
         self.paused = false;
         self.is_powered_off = false;

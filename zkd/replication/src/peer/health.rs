@@ -237,7 +237,11 @@ impl PeerCore {
         if is_stuck && election.reaches_no_quorum(&joined) {
             return Some("too many voters are unreachable");
         }
-        if is_stuck && leader.has_spare_quorum(|sid| election.is_waiting_elsewhere(sid)) {
+        // A response that takes a whole attempt is not merely slow, and a held voter can replace it.
+        let is_overdue = self.now.instant - leader.epoch_sent_at >= limit_ms;
+        let is_waiting =
+            |sid| election.is_waiting_elsewhere(sid) || is_overdue && leader.is_held(sid);
+        if is_stuck && leader.has_spare_quorum(is_waiting) {
             return Some("no quorum has joined in time, and other voters are waiting");
         }
 

@@ -54,8 +54,11 @@ impl PeerCore {
         let past = &mut self.past;
         let epoch = history.current_epoch;
         past.rule.is_blank = epoch <= Epoch(0) || past.is_restored(epoch);
-        past.rule.has_unconfirmed_data =
-            !past.is_chosen && !has_no_client_changes(&self.server.tree().read());
+        // A restored server that has begun an epoch is no witness of anything but the backup.
+        let continues_restore = past.restored_epoch.is_some() && !past.is_restored(epoch);
+        past.rule.has_unconfirmed_data = !continues_restore
+            && !past.is_chosen
+            && !has_no_client_changes(&self.server.tree().read());
         self.current_coverage_rule()
     }
 

@@ -78,7 +78,7 @@ impl Leader {
     }
 
     /// Returns true if `sid` is connected, and waits until this leader is established.
-    pub(super) fn is_held(&self, sid: ServerId) -> bool {
+    pub(crate) fn is_held(&self, sid: ServerId) -> bool {
         let mut links = self.links.values();
         links.any(|link| link.sid == sid && link.is_held)
     }

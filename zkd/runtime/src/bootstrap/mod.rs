@@ -361,7 +361,10 @@ fn link_limits(config: &Config, fd_budget: FdBudget) -> LinkLimits {
 fn start_monitors(config: &Config, server: &Arc<ZkServer>) -> Option<Arc<Mutex<MemoryMonitor>>> {
     pause_monitor::spawn_monitor(&config.load);
     if config.is_distributed() {
-        tokio::spawn(outage_log::run(Arc::clone(server.data_status())));
+        let status = || Arc::clone(server.data_status());
+        let vote_interval = Duration::from_millis(config.max_notification_interval_ms);
+        tokio::spawn(outage_log::run(status()));
+        tokio::spawn(outage_log::forget_silent_members(status(), vote_interval));
     }
     crate::os::compactor::spawn_compactor(Arc::clone(server));
     crate::os::malloc_trim::spawn_trimmer(Arc::clone(server));

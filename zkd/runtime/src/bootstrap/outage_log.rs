@@ -1,4 +1,5 @@
-//! Logs why a member does not serve, when the cause changes and then once a minute.
+//! Logs why a member does not serve, when the cause changes and then once a minute, and keeps the
+//! list of responding members current.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,13 +7,24 @@ use std::time::Duration;
 use zkd_proto::log;
 use zkd_state::data_state::DataStatus;
 
+/// Time allowed for a vote to arrive, also from a voter that first tries to reach its candidate.
+const VOTE_DELAY_MAX: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of checks for which a cause must last, so that an ordinary start or failover logs none.
 const CHECKS_BEFORE_LOGGING: u64 = 2;
 /// Number of checks after which a cause is logged again.
 const CHECKS_BETWEEN_REPEATS: u64 = 60;
 
-/// Runs until the server stops.
+/// Forgets the members that have stopped voting, until the server stops. During an outage, each
+/// member sends a vote at least once in `vote_interval_max`.
+pub(super) async fn forget_silent_members(status: Arc<DataStatus>, vote_interval_max: Duration) {
+    loop {
+        tokio::time::sleep(vote_interval_max + VOTE_DELAY_MAX).await;
+        status.members().forget_silent();
+    }
+}
+
+/// Logs outages until the server stops.
 pub(super) async fn run(status: Arc<DataStatus>) {
     let mut last_cause = None;
     let mut repeats = 0;

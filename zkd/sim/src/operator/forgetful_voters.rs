@@ -75,7 +75,7 @@ impl World {
                 newest.advance_to(&newest_list);
                 newest == roster && roster.verifier() == self.quorum_rule()
             });
-            is_current && server.served_epoch > Epoch(0) && !server.lost_its_data
+            is_current && server.is_witness() && !server.has_copied_files
         };
         !self.profile.is_standalone
             && self.is_configuration_settled()

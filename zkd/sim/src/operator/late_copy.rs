@@ -67,6 +67,7 @@ impl World {
         self.restart(id, super::data::DOWNTIME_US);
         disk.copy_files(&copy.files, |_| true);
 
+        self.server(id).has_copied_files = true;
         self.server(id).expectation = Some(Expectation::Restored(point.zxid));
         match safe {
             Some(safe) => self.checks.on_voter_disk_wiped(safe),

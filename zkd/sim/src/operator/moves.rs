@@ -54,6 +54,7 @@ impl World {
                 || matches!(name, "acceptedEpoch" | "currentEpoch")
         };
         for server in &mut self.servers {
+            server.has_copied_files = true;
             for disk in [&server.disk, &server.data_dir] {
                 disk.simulate_process_crash();
                 let copy = FaultyDisk::default();

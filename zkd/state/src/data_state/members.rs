@@ -1,7 +1,7 @@
 //! What a server knows about the data of each member. The knowledge comes with the votes, and only
 //! explains an outage to the operator; no election depends on it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use zkd_proto::event::ServerState;
@@ -81,6 +81,8 @@ pub struct MemberTable {
     /// This server's summary. Its `reason` is not used.
     pub own: MemberSummary,
     pub(super) contacts: BTreeMap<ServerId, Contact>,
+    /// The servers that were recorded since the last [`Self::forget_silent`].
+    recent: BTreeSet<ServerId>,
 }
 
 impl MemberTable {
@@ -103,7 +105,15 @@ impl MemberTable {
         };
         if is_wanted {
             self.contacts.insert(sid, contact);
+            self.recent.insert(sid);
         }
+    }
+
+    /// Forgets the members that were not recorded since the last call. A server that hangs keeps
+    /// its connection open, so only its silence shows that it no longer responds.
+    pub fn forget_silent(&mut self) {
+        let recent = std::mem::take(&mut self.recent);
+        self.contacts.retain(|sid, _| recent.contains(sid));
     }
 
     /// Records the end of a connection. A server of another ensemble stays recorded as such, because
@@ -123,6 +133,21 @@ impl MemberTable {
                 _ => false,
             };
             self.contacts.retain(|_, contact| !is_vote(contact));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_forgotten_after_a_whole_period_of_silence() {
+        let (mut table, sid) = (MemberTable::default(), ServerId(2));
+        table.record(sid, Contact::Responding(MemberSummary::default()));
+        for is_known in [true, false] {
+            table.forget_silent();
+            assert_eq!(table.contact(sid).is_some(), is_known);
         }
     }
 }

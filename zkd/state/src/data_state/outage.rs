@@ -72,6 +72,9 @@ pub enum RecoverError {
     /// This server would win the election.
     #[error("server {0} is the candidate, because no other server that responds has newer data")]
     OtherCandidate(ServerId),
+    /// These members do not vote, and have or may have newer data than the candidate.
+    #[error("{} may have newer data", ServerNames(.0))]
+    NewerData(Vec<ServerId>),
     /// These absent voters are a quorum of the list under which the candidate last served.
     #[error("{} are a quorum of the previous member list, and may be serving", ServerNames(.0))]
     QuorumAbsent(Vec<ServerId>),
@@ -111,14 +114,16 @@ impl Outage {
         let own_wait = own_wait.filter(|wait| matches!(wait, ElectionWait::VoterWithData(_)));
         let wait = summary.wait.as_ref().or(own_wait)?;
 
-        // The candidate reports a voter's return only after another election.
-        if let ElectionWait::Witnesses(missing) = wait
-            && (missing.absent.iter().chain(&missing.blank))
-                .any(|sid| self.summary(*sid).is_some_and(MemberSummary::is_witness))
-        {
-            return None;
-        }
-        Some(OutageCause::Waiting(candidate, wait.clone()))
+        // A wait is reported until an election succeeds, even if the awaited voter has returned.
+        let is_witness = |sid: &ServerId| self.summary(*sid).is_some_and(MemberSummary::is_witness);
+        let has_returned = match wait {
+            ElectionWait::Witnesses(missing) => {
+                missing.absent.iter().chain(&missing.blank).any(is_witness)
+            }
+            ElectionWait::VoterWithData(sid) => is_witness(sid),
+            ElectionWait::IntactCopy(_) => false,
+        };
+        (!has_returned).then(|| OutageCause::Waiting(candidate, wait.clone()))
     }
 
     /// Returns the voter that wins an election among those that respond.
@@ -134,20 +139,25 @@ impl Outage {
     /// # Errors
     /// If that would not end the outage, or could lose more than the writes of lost voters.
     pub fn check_recovery(&self) -> Result<Zxid, RecoverError> {
-        match self.cause() {
-            OutageCause::Waiting(_, ElectionWait::Witnesses(missing))
-                if missing.is_quorum_absent =>
-            {
-                Err(RecoverError::QuorumAbsent(missing.absent))
-            }
-            OutageCause::Waiting(candidate, ElectionWait::Witnesses(_)) => {
-                match candidate == self.my_id {
-                    true => Ok(self.last_zxid_of(candidate)),
-                    false => Err(RecoverError::OtherCandidate(candidate)),
-                }
-            }
-            _ => Err(RecoverError::OtherCause(self.describe_cause())),
+        let OutageCause::Waiting(candidate, ElectionWait::Witnesses(missing)) = self.cause() else {
+            return Err(RecoverError::OtherCause(self.describe_cause()));
+        };
+        if missing.is_quorum_absent {
+            return Err(RecoverError::QuorumAbsent(missing.absent));
         }
+
+        let newer = [
+            self.abstainers_with_files(),
+            self.observers_ahead_of(candidate),
+        ]
+        .concat();
+        if !newer.is_empty() {
+            return Err(RecoverError::NewerData(newer));
+        }
+        if candidate != self.my_id {
+            return Err(RecoverError::OtherCandidate(candidate));
+        }
+        Ok(self.last_zxid_of(candidate))
     }
 
     /// Describes the cause with fixed phrases and server ids only, so that any client may read it.
@@ -272,6 +282,24 @@ impl Outage {
     pub(super) fn abstainers(&self) -> Vec<ServerId> {
         let abstainers = self.responders().filter(|(_, it)| !it.can_vote());
         abstainers.map(|(sid, _)| sid).collect()
+    }
+
+    /// Returns the [`Self::abstainers`] whose files may have writes. Only `zkd data keep` finds out
+    /// how much of those files is readable.
+    pub(super) fn abstainers_with_files(&self) -> Vec<ServerId> {
+        let has_files = |it: &MemberSummary| it.reason != DataReason::NoDatabase;
+        let mut abstainers = self.abstainers();
+        abstainers.retain(|sid| self.summary(*sid).is_some_and(has_files));
+        abstainers
+    }
+
+    /// Returns the responding observers that have later transactions than `candidate`, latest last.
+    pub(super) fn observers_ahead_of(&self, candidate: ServerId) -> Vec<ServerId> {
+        let mut observers = Vec::from_iter(self.contacts.keys().copied().filter(|&sid| {
+            self.view.is_observer(sid) && self.last_zxid_of(sid) > self.last_zxid_of(candidate)
+        }));
+        observers.sort_by_key(|sid| self.last_zxid_of(*sid));
+        observers
     }
 
     pub(super) fn absent_voters(&self) -> Vec<ServerId> {

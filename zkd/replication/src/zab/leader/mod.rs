@@ -195,6 +195,8 @@ pub struct Leader {
     pub(super) is_epoch_stored: bool,
     /// When this role started, or a voter last acknowledged the epoch or NEWLEADER.
     pub(crate) progress_at: Instant,
+    /// When `acceptedEpoch` became durable, or else when this role started.
+    pub(crate) epoch_sent_at: Instant,
     /// The synchronized voters that have disconnected, each with the newest PING at that time. An
     /// entry is removed when a quorum replies to a later PING.
     pub(super) departed_followers: BTreeMap<ServerId, PingId>,
@@ -263,6 +265,7 @@ impl Leader {
             new_leader_acks: AckSet::new(),
             is_epoch_stored: false,
             progress_at: now,
+            epoch_sent_at: now,
             departed_followers: BTreeMap::new(),
             out: LeaderReady::default(),
             messages_for_pipeline: VecDeque::new(),
@@ -760,6 +763,7 @@ impl Leader {
     /// Sends LEADERINFO to the learners that connected while `acceptedEpoch` was being written.
     fn on_accepted_epoch_written(&mut self) {
         self.is_epoch_stored = true;
+        self.epoch_sent_at = self.now;
         // As in Apache, the learners get a whole `initLimit` for their own fsync.
         self.restart_phase_timer();
         for id in self.link_ids(|link| link.phase == LinkPhase::AwaitingEpoch) {

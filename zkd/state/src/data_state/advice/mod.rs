@@ -16,7 +16,8 @@ use super::outage::{Outage, OutageCause, ServerNames};
 use super::{DataReason, DataState};
 use crate::quorum::MissingWitnesses;
 
-const RESTORE_ADVICE: &str = "To keep the restored data, restore the other servers too.";
+const RESTORE_ADVICE: &str = "To keep the restored data, restore the other servers too. That \
+    gives up all writes since the backup.";
 const RESTORE_MISMATCH_ADVICE: &str = "If a quorum serves the wanted data, stop the other servers \
     and run `zkd data discard` on them. Otherwise stop all servers, and run `zkd restore --replace \
     --new-ensemble=NAME` on each, with the same backup and the same new NAME.";
@@ -43,11 +44,14 @@ impl Outage {
                 "If this lasts, read the server log here and on server {leader}, and check that its \
                  quorum port is open."
             ))],
-            OutageCause::Electing => vec![Some(
-                "If this lasts, read the server logs, and check that the quorum ports are open and \
-                 that all servers have the same server lines."
-                    .to_owned(),
-            )],
+            OutageCause::Electing => vec![
+                Some(
+                    "If this lasts, read the server logs, and check that the quorum ports are open \
+                     and that all servers have the same server lines."
+                        .to_owned(),
+                ),
+                self.advise_to_ask_candidate(),
+            ],
             OutageCause::NoQuorum => vec![
                 self.advise_mounts(),
                 self.advise_start(),
@@ -55,11 +59,11 @@ impl Outage {
                 self.advise_on_abstainers().filter(|_| !self.is_pod),
             ],
             OutageCause::Waiting(candidate, ElectionWait::Witnesses(missing)) => vec![
-                self.advise_restore(),
                 self.advise_mounts(),
                 self.advise_start(),
                 self.advise_volumes(&missing),
-                Some(self.advise_to_give_up(candidate, &missing)),
+                self.advise_restore(),
+                self.advise_to_give_up(candidate, &missing),
             ],
             OutageCause::Waiting(_, ElectionWait::IntactCopy(sid)) => vec![
                 self.advise_start(),
@@ -85,7 +89,14 @@ impl Outage {
         selected.map(|(sid, _)| sid).collect()
     }
 
-    /// Any other remedy lets a server with newer data undo a restore.
+    /// Only the candidate knows whether it waits, and an older one does not report that.
+    fn advise_to_ask_candidate(&self) -> Option<String> {
+        let (sid, summary) = self.candidate()?;
+        let step = format!("Run `zkd status` on server {sid}, which has the newest data.");
+        summary.znodes.is_none().then_some(step)
+    }
+
+    /// Any other remedy lets a server with newer data undo a restore, which can then be repeated.
     fn advise_restore(&self) -> Option<String> {
         let mut voters = self.responders().chain(self.other_ensemble());
         let has_restored = voters.any(|(_, summary)| summary.is_restored);
@@ -133,30 +144,37 @@ impl Outage {
         (!empty.is_empty()).then(|| format!("Check that the right volume is mounted on {servers}."))
     }
 
-    /// Returns the step that lets `candidate` lead without the `missing` voters.
-    fn advise_to_give_up(&self, candidate: ServerId, missing: &MissingWitnesses) -> String {
+    /// Returns the step that gives up the writes of the `missing` voters, and no others.
+    fn advise_to_give_up(&self, candidate: ServerId, missing: &MissingWitnesses) -> Option<String> {
+        if !self.abstainers_with_files().is_empty() && !missing.is_quorum_absent {
+            return self.advise_on_abstainers();
+        }
+
+        let condition = "If the missing data is lost for good";
         let zxid = self.last_zxid_of(candidate);
         let loss = format!("That gives up any write after {zxid}.");
-        if missing.is_quorum_absent {
-            return format!(
+        let has_socket = self.summary(candidate)?.has_local_socket;
+        Some(if missing.is_quorum_absent {
+            format!(
                 "Server {candidate} last served with {}, which may be serving without it. Correct \
                  its server lines. If those servers were removed and no longer run, stop server \
                  {candidate}, run `zkd data keep` there, and start it. {loss}",
                 ServerNames(&missing.absent)
-            );
-        }
-
-        let condition = "If the missing data is lost for good";
-        match self
-            .summary(candidate)
-            .is_some_and(|it| it.has_local_socket)
-        {
-            true => format!("{condition}, run `zkd recover` on server {candidate}. {loss}"),
-            false => format!(
+            )
+        } else if let Some(observer) = self.observers_ahead_of(candidate).pop() {
+            format!(
+                "{condition}, run `zkd backup` on server {observer}, an observer with newer data than \
+                 any voter, and restore that backup on all voters. That gives up any write after {}.",
+                self.last_zxid_of(observer)
+            )
+        } else if has_socket {
+            format!("{condition}, run `zkd recover` on server {candidate}. {loss}")
+        } else {
+            format!(
                 "{condition}, stop all servers, run `zkd data keep` on each that has data, and \
                  start server {candidate} before the others. {loss}"
-            ),
-        }
+            )
+        })
     }
 
     /// Returns the last resort for voters that do not vote, if a quorum needs nothing else.
@@ -176,13 +194,22 @@ impl Outage {
 
         // A server keeps its epoch with `keep`, and could then beat a voter that has more data.
         let intact = self.candidate().filter(|(_, it)| !it.is_unused);
-        let limit = intact.map_or_else(String::new, |(sid, _)| {
-            format!(", if that is after {}", self.last_zxid_of(sid))
-        });
+        let limit = intact.map(|(sid, _)| self.last_zxid_of(sid));
+        let choice = match (abstainers.len(), limit) {
+            (1, None) => "Run `zkd data keep` there, and start it.".to_owned(),
+            (1, Some(zxid)) => format!(
+                "Run `zkd data keep` there if its last readable transaction is after {zxid}, and \
+                 otherwise `zkd data discard`. Then start it."
+            ),
+            (_, limit) => format!(
+                "Run `zkd data keep` on the one with the latest transaction{}, and start it first. \
+                 Run `zkd data discard` on the rest of the stopped servers, and start them.",
+                limit.map_or_else(String::new, |zxid| format!(", if that is after {zxid}"))
+            ),
+        };
         Some(format!(
             "If the missing data is lost for good, stop {}, and see what `zkd data keep --dry-run` \
-             would lose there. Run `zkd data keep` on the one with the latest transaction{limit}, and \
-             start it first. Run `zkd data discard` on the others.",
+             would lose there. {choice}",
             ServerNames(&abstainers)
         ))
     }
@@ -215,7 +242,7 @@ impl Outage {
             (false, true) => self.advise_to_end_quarantine(&ours),
             (false, false) => Some(self.describe_choice(&ours, &theirs)),
         };
-        vec![self.advise_restore(), start, choice]
+        vec![start, self.advise_restore(), choice]
     }
 
     fn describe_choice(&self, ours: &[ServerId], theirs: &[ServerId]) -> String {

@@ -85,7 +85,7 @@ fn wait_of(outage: &Outage, candidate: ServerId) -> Option<ElectionWait> {
 fn typical_outages() {
     let mut text = String::new();
     for states in [
-        "5--", "e--", "5e-", "25eee", "5r-", "lll", "5ll", "5oo", "c5-", "cceee", "55-",
+        "5--", "e--", "5e-", "25eee", "5r-", "lll", "5ll", "5le", "5oo", "c5-", "cceee", "55-",
     ] {
         let outage = outage(1, states);
         let (members, advice) = (outage.describe_members(), outage.advice());
@@ -127,13 +127,27 @@ fn recover_is_advised_exactly_where_it_is_accepted() {
                             .contains(&format!("recover` on server {sid}."))
                     );
                     assert!(outage.responders().all(|(other, summary)| {
-                        !summary.can_vote()
-                            || outage.last_zxid_of(other) <= outage.last_zxid_of(sid)
+                        summary.can_vote() && outage.last_zxid_of(other) <= outage.last_zxid_of(sid)
                     }));
                 }
                 _ => panic!("{states}: {accepting:?} accept"),
             }
         }
+    }
+}
+
+#[test]
+fn recover_refuses_while_an_observer_has_newer_data() {
+    for (observer, is_ahead) in [('5', false), ('6', true)] {
+        let mut outage = outage(1, "5e-");
+        let lines = outage.view.members().member_lines();
+        outage.view = View::parse(&format!("{lines}\nserver.4=h:1:2:observer")).unwrap();
+        outage.contacts.insert(ServerId(4), contact(observer));
+
+        assert_eq!(outage.check_recovery().is_err(), is_ahead);
+        let advice = outage.advice().concat();
+        assert_eq!(advice.contains("`zkd backup` on server 4"), is_ahead);
+        assert_ne!(advice.contains("zkd recover"), is_ahead);
     }
 }
 
