@@ -60,7 +60,10 @@ impl Standalone {
     pub(super) fn step(&mut self, core: &mut PeerCore, input: Input) {
         match input {
             Input::Wrote(batch_id) => self.on_batch_durable(core, batch_id),
-            Input::Request(_) | Input::Revalidate { .. } if !self.is_congested(core) => {
+            // The limit may have risen since the backlog began, and no request may overtake it.
+            Input::Request(_) | Input::Revalidate { .. }
+                if self.backlog.is_empty() && !self.is_congested(core) =>
+            {
                 self.process(core, input);
             }
             Input::Request(_) => self.backlog.push_back(input),
@@ -77,7 +80,7 @@ impl Standalone {
         }
     }
 
-    /// Returns true if requests must wait. Otherwise the backlog is empty.
+    /// Returns true if requests must wait for the disk.
     fn is_congested(&self, core: &PeerCore) -> bool {
         self.uncommitted_bytes > core.limits.unsettled_max
     }

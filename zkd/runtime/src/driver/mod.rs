@@ -175,10 +175,7 @@ impl RuntimeDriver {
 
             let limits = self.storage.free_space.restrict(self.flow_limits);
             let new_limits = (limits.unsettled_max, limits.held_diff_max);
-            // If the limit rose while requests wait for the disk, later ones would overtake them.
-            let may_change = self.batches_awaiting_fsync.is_empty()
-                || applied_limits.is_some_and(|(unsettled_max, _)| new_limits.0 <= unsettled_max);
-            if may_change && applied_limits.replace(new_limits) != Some(new_limits) {
+            if applied_limits.replace(new_limits) != Some(new_limits) {
                 self.peer = self.peer.with_flow_limits(limits);
             }
 
