@@ -168,7 +168,7 @@ fn writes_that_a_server_discards_stay_in_a_file() {
 
     let kept = nodes[2].data_dir().join("discarded.auto.1");
     nodes[2].await_log(&kept.display().to_string());
-    let mut history = std::process::Command::new(env!("CARGO_BIN_EXE_zkd"));
+    let mut history = Command::new(env!("CARGO_BIN_EXE_zkd"));
     let output = history.args(["history", "/late", "--from"]).arg(kept);
     let output = String::from_utf8(output.output().unwrap().stdout).unwrap();
     assert!(output.contains("create    /late"), "{output}");

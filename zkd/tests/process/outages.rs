@@ -272,7 +272,7 @@ impl Site {
 fn damaged_ensemble(seed: u64) {
     use Mishap::{Down, Emptied, Lost, LostLogs, Restored, WrongLogDir};
     let mut prng = Prng::new(seed);
-    let count = if seed % 2 == 0 { 3 } else { 5 };
+    let count = if seed.is_multiple_of(2) { 3 } else { 5 };
     let lagging = prng.below(count as u64 / 2 + 1) as usize;
     let mut site = Site::new(prng, count, lagging);
 
@@ -325,7 +325,7 @@ fn damaged_ensemble(seed: u64) {
 
 /// A quorum was emptied, and has accepted a write before the other servers returned.
 fn two_histories(seed: u64) {
-    let count = if seed % 2 == 0 { 3 } else { 5 };
+    let count = if seed.is_multiple_of(2) { 3 } else { 5 };
     let mut site = Site::new(Prng::new(seed), count, 0);
     site.wants_other = seed % 4 >= 2;
     site.transcript = format!("seed {seed}\n");
