@@ -1,7 +1,7 @@
 //! What the operator does when a server asks for a decision, and has a reason to.
 
 use zkd_proto::ids::{Epoch, ServerId, Zxid};
-use zkd_state::data_state::DataReason;
+use zkd_state::data_state::{DataReason, RecoverError};
 
 use crate::server::SimServer;
 use crate::world::World;
@@ -64,12 +64,36 @@ impl World {
             .find_map(|id| self.recover(id))
     }
 
+    /// Removes the obstacle that a member without a vote is to `zkd recover`: stops an observer for
+    /// a while, and empties a voter whose data is incomplete.
+    fn give_up_data_of(&mut self, id: ServerId) {
+        if !self.is_up(id) {
+            return;
+        }
+        self.trace(format_args!("operator: gives up the data of n{id}"));
+        if !self.liveness.verifier.is_voter(id) {
+            return self.restart(id, RECOVER_TIMEOUT_US);
+        }
+
+        self.restart(id, 1_000);
+        self.discard_data(id);
+        let server = self.server(id);
+        server.lost_its_data = true;
+        server.served_epoch = Epoch(0);
+    }
+
     fn recover(&mut self, id: ServerId) -> Option<Zxid> {
         let (now, now_us) = (self.now_at(id), self.now_us);
         let server = self.server(id);
         let may_run = !server.paused && server.recovering_until_us <= now_us;
         let process = server.process.as_mut().filter(|_| may_run)?;
-        let zxid = process.peer.recover(now).ok()?;
+        let zxid = match process.peer.recover(now) {
+            Err(RecoverError::NewerData(ids)) => {
+                ids.into_iter().for_each(|id| self.give_up_data_of(id));
+                return None;
+            }
+            result => result.ok()?,
+        };
 
         server.recovering_until_us = now_us + RECOVER_TIMEOUT_US;
         self.trace(format_args!("operator: recovers n{id} at {zxid}"));
