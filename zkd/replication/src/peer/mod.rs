@@ -492,6 +492,9 @@ impl QuorumPeer {
     /// Replaces the default limits of the leader's flow control.
     pub fn with_flow_limits(mut self, limits: FlowLimits) -> Self {
         self.core.limits = limits;
+        if let Role::Leading(role) = &mut self.role {
+            role.zab.limits = limits;
+        }
         self
     }
 
