@@ -62,7 +62,8 @@ impl SharedIdentity {
                 (summary.history, summary.is_unused) = (earlier.history, earlier.is_unused);
             }
         } else if vote.zxid == Zxid::NONE {
-            summary.reason = DataReason::NoDatabase;
+            // The vote shows no reason, so this is the one with the most careful advice.
+            summary.reason = DataReason::LostLogDir;
         } else if vote.zxid >= Zxid::ZERO {
             summary.history = Some((vote.peer_epoch, vote.zxid));
             summary.is_unused = vote.zxid == Zxid::ZERO;

@@ -42,6 +42,11 @@ impl MemberSummary {
         matches!(self.reason, DataReason::Intact | DataReason::DigestMismatch)
     }
 
+    /// Returns true if the server has sent no summary, so that this one was inferred from its vote.
+    pub(super) fn is_inferred(&self) -> bool {
+        self.znodes.is_none()
+    }
+
     /// Returns true if the server votes, and is known to have kept its data.
     pub(super) fn is_witness(&self) -> bool {
         let has_epoch = self.history.is_some_and(|(epoch, _)| epoch > Epoch(0));

@@ -115,7 +115,10 @@ impl Outage {
         let wait = summary.wait.as_ref().or(own_wait)?;
 
         // A wait is reported until an election succeeds, even if the awaited voter has returned.
-        let is_witness = |sid: &ServerId| self.summary(*sid).is_some_and(MemberSummary::is_witness);
+        let is_witness = |sid: &ServerId| {
+            self.responders()
+                .any(|(id, it)| id == *sid && it.is_witness())
+        };
         let has_returned = match wait {
             ElectionWait::Witnesses(missing) => {
                 missing.absent.iter().chain(&missing.blank).any(is_witness)
@@ -228,7 +231,9 @@ impl Outage {
         let mut parts = Vec::from_iter(labels.into_iter().flatten().map(str::to_owned));
 
         let reason = summary.reason.name_and_description().0;
-        if !summary.can_vote() {
+        if !summary.can_vote() && summary.is_inferred() {
+            parts.push("does not vote".to_owned());
+        } else if !summary.can_vote() {
             parts.push(format!("does not vote ({reason})"));
         } else if summary.reason != DataReason::Intact {
             parts.push(reason.to_owned());

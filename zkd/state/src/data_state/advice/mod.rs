@@ -93,7 +93,7 @@ impl Outage {
     fn advise_to_ask_candidate(&self) -> Option<String> {
         let (sid, summary) = self.candidate()?;
         let step = format!("Run `zkd status` on server {sid}, which has the newest data.");
-        summary.znodes.is_none().then_some(step)
+        summary.is_inferred().then_some(step)
     }
 
     /// Any other remedy lets a server with newer data undo a restore, which can then be repeated.
@@ -192,10 +192,20 @@ impl Outage {
             return None;
         }
 
+        let damaged = self.abstainers_with_files();
+        if damaged.is_empty() {
+            return Some(format!(
+                "If the missing data is lost for good, stop {}, and run `zkd data discard` there. \
+                 With db.autocreate=false, also create the empty file `initialize` in dataDir. After \
+                 its next start, such a server votes as an empty one.",
+                ServerNames(&abstainers)
+            ));
+        }
+
         // A server keeps its epoch with `keep`, and could then beat a voter that has more data.
         let intact = self.candidate().filter(|(_, it)| !it.is_unused);
         let limit = intact.map(|(sid, _)| self.last_zxid_of(sid));
-        let choice = match (abstainers.len(), limit) {
+        let choice = match (damaged.len(), limit) {
             (1, None) => "Run `zkd data keep` there, and start it.".to_owned(),
             (1, Some(zxid)) => format!(
                 "Run `zkd data keep` there if its last readable transaction is after {zxid}, and \
@@ -210,7 +220,7 @@ impl Outage {
         Some(format!(
             "If the missing data is lost for good, stop {}, and see what `zkd data keep --dry-run` \
              would lose there. {choice}",
-            ServerNames(&abstainers)
+            ServerNames(&damaged)
         ))
     }
 

@@ -8,7 +8,7 @@ use crate::data_state::{DataReport, RecoverError};
 use crate::quorum::{CoverageRule, Responses, Roster, View, VoterFlags};
 
 /// Returns the outage of server `me`. Each letter is a server: a digit is the counter of its last
-/// zxid, `e` is empty, `r` restored, `l` without its logs, `c` in conflict, `o` the leader of
+/// zxid, `e` is empty, `r` restored, `l` without its logs, `n` without a database, `c` in conflict, `o` the leader of
 /// another ensemble, and `-` down.
 fn outage(me: i64, states: &str) -> Outage {
     let line = |id| format!("server.{id}=10.0.0.{id}:2888:3888\n");
@@ -37,6 +37,7 @@ fn contact(state: char) -> Contact {
         role: (state == 'o').then_some(ServerState::Leading),
         reason: match state {
             'l' => DataReason::LostLogDir,
+            'n' => DataReason::NoDatabase,
             'c' => DataReason::OtherHistory,
             _ => DataReason::Intact,
         },
@@ -85,7 +86,8 @@ fn wait_of(outage: &Outage, candidate: ServerId) -> Option<ElectionWait> {
 fn typical_outages() {
     let mut text = String::new();
     for states in [
-        "5--", "e--", "5e-", "25eee", "5r-", "lll", "5ll", "5le", "5oo", "c5-", "cceee", "55-",
+        "5--", "e--", "5e-", "25eee", "5r-", "lll", "5ll", "5le", "5n-", "5oo", "c5-", "cceee",
+        "55-",
     ] {
         let outage = outage(1, states);
         let (members, advice) = (outage.describe_members(), outage.advice());
@@ -149,6 +151,18 @@ fn recover_refuses_while_an_observer_has_newer_data() {
         assert_eq!(advice.contains("`zkd backup` on server 4"), is_ahead);
         assert_ne!(advice.contains("zkd recover"), is_ahead);
     }
+}
+
+#[test]
+fn a_missing_voter_that_returns_as_an_observer_ends_no_wait() {
+    let mut outage = outage(1, "5e-");
+    let lines = outage.view.members().member_lines();
+    let lines = lines.replace("3:2888:3888:participant", "3:2888:3888:observer");
+    outage.view = View::parse(&lines).unwrap();
+    outage.contacts.insert(ServerId(3), contact('5'));
+
+    assert!(outage.view.is_observer(ServerId(3)));
+    assert_eq!(outage.cause().name(), "waiting-for-voters");
 }
 
 #[test]
