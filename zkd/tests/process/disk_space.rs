@@ -214,3 +214,35 @@ fn history_is_purged_only_if_that_helps_and_never_the_operators_files() {
     assert!(dirs[0].join("log.1").exists());
     assert!(node.connect().get("/value").is_some());
 }
+
+#[test]
+fn a_full_volume_keeps_the_fallback_of_a_corrupt_snapshot() {
+    if unshare_option().is_none() {
+        return;
+    }
+    let mut node = Node::standalone("");
+    let volume = SmallVolume::mount(&node, "data", 16);
+    for number in 0..4 {
+        node.start();
+        assert_eq!(node.connect().create(&format!("/{number}"), b"").err, 0);
+        assert_eq!(node.stop(), Some(0));
+    }
+    let snapshots = node.files("snapshot.").into_iter();
+    let zxid = |path: &PathBuf| u64::from_str_radix(path.extension()?.to_str()?, 16).ok();
+    let newest = snapshots.max_by_key(zxid).unwrap();
+    let mut bytes = fs::read(&newest).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(&newest, bytes).unwrap();
+
+    volume.leave_free(0);
+    node.start();
+    let mut client = node.connect();
+    for number in 0..4 {
+        assert!(
+            client.get(&format!("/{number}")).is_some(),
+            "{}",
+            node.log()
+        );
+    }
+}

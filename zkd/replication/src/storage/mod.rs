@@ -60,7 +60,7 @@ pub use error::StorageError;
 pub use inspect::{LogFileScanner, LogItem, log_names, read_database, snapshot_names};
 pub use integrity::IntegrityError;
 pub use log_format::LogRecord;
-pub use purge::{RETAIN_MIN, purge, purge_for_space, purgeable};
+pub use purge::{RETAIN_MIN, SpacePurge, purge, purge_for_space, purgeable, unneeded_files};
 pub use recovery_note::RecoveryNote;
 pub use schedule::{DueAction, snapshot_bytes};
 pub use snapshot::{

@@ -25,7 +25,7 @@ use std::path::PathBuf;
 
 use flate2::Compression as Level;
 use flate2::write::GzEncoder;
-pub(super) use read::{LoadedSnapshot, load};
+pub(super) use read::{LoadedSnapshot, load, verify};
 pub use read::{SalvagedSnapshot, read_snapshot, read_snapshot_if_it_fits};
 use simd_adler32::Adler32;
 use zkd_proto::ids::Zxid;

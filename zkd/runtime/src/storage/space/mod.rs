@@ -19,7 +19,7 @@ use zkd_replication::storage::{
 use zkd_replication::zab::{BatchId, FlowLimits, Write};
 
 use self::plan::{Demand, Shortage, ample_bytes};
-use self::survey::{SpaceRemedy, Volume};
+use self::survey::{CorruptSnapshots, SpaceRemedy, Volume};
 use super::{DriverSender, Mutex, SnapshotActivity, Worker, txn_bytes};
 
 /// Bytes of transactions between two checks of the free space.
@@ -116,11 +116,17 @@ pub(super) struct SpaceMonitor {
     pub(super) retain_count: Option<usize>,
     pub(super) free: Arc<FreeSpace>,
     pub(super) bytes_until_check: u64,
+    pub(super) corrupt: CorruptSnapshots,
 }
 
 /// Returns the remedy for the `volumes` that may lack space.
-fn find_remedy(disk: &RealDisk, volumes: &[Volume], retain_count: usize) -> SpaceRemedy {
-    let mut remedy = SpaceRemedy::default();
+fn find_remedy(
+    disk: &RealDisk,
+    volumes: &[Volume],
+    retain_count: usize,
+    corrupt: &CorruptSnapshots,
+) -> SpaceRemedy {
+    let mut remedy = SpaceRemedy::new(corrupt);
     for volume in volumes {
         if volume.free < ample_bytes(volume.demand)
             && let Err(error) = remedy.add(disk, volume, retain_count)
@@ -144,10 +150,14 @@ pub(crate) fn purge_before_start(
     may_start: impl Fn() -> bool,
 ) {
     let snapshot = newest_snapshot_bytes(disk).unwrap_or(0);
-    let volumes = FreeSpace::default().measure(disk, snapshot, Some(0));
-    let remedy = find_remedy(disk, &volumes, retain_count);
-    if remedy.plan.shortage == Shortage::Full && remedy.removes_files() && may_start() {
-        remedy.purge(disk);
+    let corrupt = CorruptSnapshots::default();
+    loop {
+        let volumes = FreeSpace::default().measure(disk, snapshot, Some(0));
+        let remedy = find_remedy(disk, &volumes, retain_count, &corrupt);
+        let is_due = remedy.plan.shortage == Shortage::Full && remedy.removes_files();
+        if !is_due || !may_start() || remedy.purge(disk) {
+            return;
+        }
     }
 }
 
@@ -246,7 +256,7 @@ impl Worker {
         let Some(retain_count) = self.space.retain_count else {
             return SpaceRemedy::default();
         };
-        let mut remedy = find_remedy(disk, &volumes, retain_count);
+        let mut remedy = find_remedy(disk, &volumes, retain_count, &self.space.corrupt);
         // The log before a snapshot looks current until a write has started the next one.
         remedy.plan.is_snapshot_due &= write.is_some() && !storage.log_chain().names.is_empty();
         remedy
@@ -266,13 +276,16 @@ impl Worker {
 
     /// Purges for a write of `bytes`, and returns the remedy that is needed afterwards.
     fn purge_and_check_space(&self, bytes: u64) -> SpaceRemedy {
-        let remedy = self.check_space(Some(bytes));
-        if !remedy.removes_files() {
-            return remedy;
+        loop {
+            let remedy = self.check_space(Some(bytes));
+            if !remedy.removes_files() {
+                return remedy;
+            }
+            let _old_files = self.host.old_files_lock.lock();
+            if remedy.purge(self.batch_executor.storage().disk()) {
+                return self.check_space(Some(bytes));
+            }
         }
-        let _old_files = self.host.old_files_lock.lock();
-        remedy.purge(self.batch_executor.storage().disk());
-        self.check_space(Some(bytes))
     }
 
     /// Writes a snapshot while writes wait. In a critical `shortage`, it does not wait for the retry

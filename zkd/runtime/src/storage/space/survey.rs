@@ -4,9 +4,14 @@ use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
 
+use parking_lot::Mutex;
 use zkd_proto::log;
-use zkd_replication::storage::{Dir, Disk, RealDisk, StorageError, purge_for_space};
+use zkd_replication::storage::{
+    Dir, Disk, RealDisk, SpacePurge, StorageError, purge_for_space, unneeded_files,
+};
 
 use super::plan::{Demand, SpacePlan, VolumeUse, plan_space};
 use crate::storage::auto_discarded;
@@ -17,6 +22,34 @@ pub(in crate::storage) struct SpaceRemedy {
     pub(super) plan: SpacePlan,
     files: HashSet<String>,
     discarded_dirs: Vec<PathBuf>,
+    corrupt: CorruptSnapshots,
+}
+
+/// Snapshots that a purge has found corrupt. A plan assumes that all others are intact, because
+/// writes would have to wait for their verification.
+#[derive(Clone, Debug, Default)]
+pub(in crate::storage) struct CorruptSnapshots(Arc<Mutex<HashSet<FileVersion>>>);
+
+/// Name and time of modification of a file. A new snapshot can replace one with the same name.
+type FileVersion = (String, Option<SystemTime>);
+
+impl CorruptSnapshots {
+    fn contains(&self, disk: &RealDisk, name: &str) -> bool {
+        let version = snapshot_version(disk, name);
+        self.0.lock().contains(&version)
+    }
+
+    /// Records a snapshot. Returns false if it was known to be corrupt.
+    fn insert(&self, disk: &RealDisk, name: &str) -> bool {
+        let version = snapshot_version(disk, name);
+        self.0.lock().insert(version)
+    }
+}
+
+fn snapshot_version(disk: &RealDisk, name: &str) -> FileVersion {
+    let metadata = disk.path(Dir::Snap, name).metadata();
+    let modified = metadata.and_then(|metadata| metadata.modified());
+    (name.to_owned(), modified.ok())
 }
 
 /// Volume that holds the files of one directory, or of both.
@@ -27,12 +60,21 @@ pub(super) struct Volume {
 }
 
 /// File or directory that a purge may remove.
+#[derive(PartialEq)]
 enum Candidate {
     File(Dir, String),
     Discarded(PathBuf),
 }
 
 impl SpaceRemedy {
+    /// Returns an empty remedy, whose plans do not rely on the `corrupt` snapshots.
+    pub(super) fn new(corrupt: &CorruptSnapshots) -> Self {
+        Self {
+            corrupt: corrupt.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Adds the plan of one volume.
     pub(super) fn add(
         &mut self,
@@ -41,8 +83,9 @@ impl SpaceRemedy {
         retain_count: usize,
     ) -> Result<(), StorageError> {
         // A discarded directory may have the only copy of its writes, so obsolete files go first.
-        let obsolete = unneeded_files(disk, retain_count)?;
-        let retained = unneeded_files(disk, 1)?.into_iter().skip(obsolete.len());
+        let obsolete = self.unneeded_files(disk, retain_count)?;
+        let mut retained = self.unneeded_files(disk, 1)?;
+        retained.retain(|file| !obsolete.contains(file));
         let discarded =
             (volume.dirs.iter()).flat_map(|dir| auto_discarded::list(&disk.path(*dir, "")));
         let mut discarded = Vec::from_iter(discarded);
@@ -92,17 +135,46 @@ impl SpaceRemedy {
         !self.files.is_empty() || !self.discarded_dirs.is_empty()
     }
 
-    /// Removes the planned files, as far as the newest snapshot still does not need them. No
-    /// truncation may run meanwhile.
-    pub(in crate::storage) fn purge(&self, disk: &RealDisk) {
-        let mut removed = auto_discarded::remove(&self.discarded_dirs);
-        match purge_for_space(disk, 1, |_, name| self.files.contains(name)) {
-            Ok(names) => removed.extend(names),
-            Err(error) => log::warn!(
-                peer = "disk",
-                %error,
-                "Error occurred while purging a disk that is nearly full"
-            ),
+    /// Returns the files that the `retain_count` newest snapshots do not need, oldest first.
+    fn unneeded_files(
+        &self,
+        disk: &RealDisk,
+        retain_count: usize,
+    ) -> Result<Vec<Candidate>, StorageError> {
+        let files = unneeded_files(disk, retain_count, |name| self.corrupt.contains(disk, name))?;
+        let candidates = files
+            .into_iter()
+            .map(|(dir, name)| Candidate::File(dir, name));
+        Ok(candidates.collect())
+    }
+
+    /// Removes the planned files, as far as the newest intact snapshot does not need them. No
+    /// truncation may run meanwhile. Returns false if the plan has relied on a corrupt snapshot,
+    /// and must be made again.
+    pub(in crate::storage) fn purge(&self, disk: &RealDisk) -> bool {
+        let mut purge = SpacePurge::default();
+        if !self.files.is_empty() {
+            match purge_for_space(disk, |name| self.files.contains(name)) {
+                Ok(result) => purge = result,
+                Err(error) => log::warn!(
+                    peer = "disk",
+                    %error,
+                    "Error occurred while purging a disk that is nearly full"
+                ),
+            }
+        }
+
+        let mut is_plan_valid = true;
+        for (name, error) in purge.corrupt {
+            if self.corrupt.insert(disk, &name) {
+                log::warn!(%error, "failed to verify {name}; keeping an older snapshot and its logs");
+                is_plan_valid = false;
+            }
+        }
+
+        let mut removed = purge.removed;
+        if is_plan_valid {
+            removed.extend(auto_discarded::remove(&self.discarded_dirs));
         }
         if !removed.is_empty() {
             log::warn!(
@@ -111,6 +183,7 @@ impl SpaceRemedy {
                 removed.join(", ")
             );
         }
+        is_plan_valid
     }
 }
 
@@ -122,16 +195,6 @@ impl Candidate {
             Self::Discarded(dir) => own_bytes(dir),
         }
     }
-}
-
-/// Returns the files that the `retain_count` newest snapshots do not need, oldest first.
-fn unneeded_files(disk: &RealDisk, retain_count: usize) -> Result<Vec<Candidate>, StorageError> {
-    let mut files = Vec::new();
-    purge_for_space(disk, retain_count, |dir, name| {
-        files.push(Candidate::File(dir, name.to_owned()));
-        false
-    })?;
-    Ok(files)
 }
 
 /// Measures the snapshots and logs on `volume` that are not among the `candidates`.

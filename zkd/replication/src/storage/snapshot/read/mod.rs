@@ -66,6 +66,23 @@ pub(in crate::storage) fn load<D: Disk>(
     loaded
 }
 
+/// Verifies the checksums of a whole snapshot and the zxid in its name, as recovery does. This
+/// builds no tree, for which a running server may have no memory.
+pub(in crate::storage) fn verify<D: Disk>(
+    disk: &D,
+    file: &SnapshotFile,
+) -> Result<(), StorageError> {
+    let mut input = SnapshotReader::open(disk, file, false)?;
+    input.read_header()?;
+    let trailers = input.skip_to_trailers()?;
+    match trailers.last_zxid {
+        Some(last) if last < file.zxid => Err(input.corrupt(format!(
+            "its contents end at {last}, before the zxid in its name"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// The readable part of a possibly corrupt snapshot.
 #[derive(Debug)]
 pub struct SalvagedSnapshot {
@@ -329,12 +346,44 @@ impl<F: DiskFile> SnapshotReader<F> {
     fn read_trailers(&mut self) -> Result<Trailers, StorageError> {
         let sum = self.adler.clone();
         let bytes = self.take(TRAILERS_MAX)?;
+        self.parse_trailers(&bytes, sum)
+    }
+
+    /// Reads the rest of the file without decoding the tree, and verifies all seals.
+    fn skip_to_trailers(&mut self) -> Result<Trailers, StorageError> {
+        // `sum` covers the bytes before `tail`.
+        let mut sum = self.adler.clone();
+        let mut tail = Vec::new();
+        while let chunk @ [_, ..] = self.fill_buf()? {
+            tail.extend_from_slice(chunk);
+            self.offset += (self.filled - self.consumed) as u64;
+            self.consumed = self.filled;
+
+            let excess = tail.len().saturating_sub(TRAILERS_MAX);
+            sum.write(&tail[..excess]);
+            tail.drain(..excess);
+        }
+
+        // The tree ends at the first seal that matches the bytes before it.
+        for start in 0..tail.len() {
+            let expected = seal(&sum);
+            if let Some(trailers) = tail[start..].strip_prefix(&expected) {
+                sum.write(&expected);
+                return self.parse_trailers(trailers, sum);
+            }
+            sum.write(&tail[start..=start]);
+        }
+        Err(self.corrupt("checksum mismatch: the tree or its checksum is corrupt"))
+    }
+
+    /// Parses the `bytes` after the seal of the tree. `sum` covers all bytes before them.
+    fn parse_trailers(&self, bytes: &[u8], sum: Adler32) -> Result<Trailers, StorageError> {
         if bytes.is_empty() {
             return Ok(Trailers::default());
         }
 
         // A writer with digests disabled may still have written the last-zxid trailer.
-        if let Ok(last) = last_zxid_trailer(&bytes, &mut sum.clone()) {
+        if let Ok(last) = last_zxid_trailer(bytes, &mut sum.clone()) {
             return Ok(Trailers {
                 digest: None,
                 fuzzy_until: Some(last),
@@ -343,7 +392,7 @@ impl<F: DiskFile> SnapshotReader<F> {
         }
 
         let mut sum = sum;
-        digest_trailer(&bytes, &mut sum)
+        digest_trailer(bytes, &mut sum)
             .and_then(|(digest, rest)| {
                 let last_zxid = (!rest.is_empty()).then(|| last_zxid_trailer(rest, &mut sum));
                 Ok(Trailers {
