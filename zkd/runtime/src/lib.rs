@@ -40,6 +40,7 @@ pub use logging::LoggingGuard;
 pub use os::fd_budget::grow_descriptor_table;
 pub use os::ignored_signals::IgnoredSignals;
 pub use os::ip_family::{look_up, set_ipv4_only};
+pub use os::memory_budget::configure_allocator;
 pub use os::static_glibc::use_builtin_name_services;
 pub use storage::auto_discarded::expired_discarded_dirs;
 pub use tls::{

@@ -81,6 +81,11 @@ pub(crate) fn run(args: &ServeArgs) -> ExitStatus {
         LoadMode::Start,
         &config_files::env_var,
     );
+    // The server log starts the first thread.
+    if let Ok(parsed) = &loaded {
+        zkd_runtime::configure_allocator(&parsed.config.load);
+    }
+
     let process = loaded.as_ref().ok().map(|parsed| &parsed.config.process);
     let log_levels = process.and_then(|process| process.log_levels.as_deref());
     let log = match start_log(&args.log, log_levels) {

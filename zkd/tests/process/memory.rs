@@ -231,6 +231,24 @@ fn a_resource_limit_rejects_creates_of_any_size_and_rate_before_an_allocation_fa
 }
 
 #[test]
+fn no_thread_reserves_address_space_under_a_limit_on_it() {
+    // Whether a thread allocates before the allocator is configured would depend on scheduling.
+    for _ in 0..8 {
+        let mut node = Node::standalone("forceSync=no");
+        node.spawn_after("ulimit -c 0 && ulimit -v 524288");
+        node.await_serving();
+
+        let maps = std::fs::read_to_string(format!("/proc/{}/maps", node.pid())).unwrap();
+        for line in maps.lines().filter(|line| line.contains(" ---p ")) {
+            let mut addresses = line.split(['-', ' ']);
+            let mut next = || usize::from_str_radix(addresses.next().unwrap(), 16).unwrap();
+            let start = next();
+            assert!(next() - start < 4 * MIB, "not a guard page: {line}");
+        }
+    }
+}
+
+#[test]
 fn the_soft_limit_and_its_metric_follow_the_limit_of_a_running_process() {
     let mut node = Node::standalone("");
     let host = node.address.host.clone();

@@ -108,7 +108,6 @@ fn serve_on(
     } = ValidatedConfig::new(config)?;
     let config = &config;
     let my_id = config.my_id;
-    MemoryBudget::from_config(&config.load).configure_allocator();
     let peer = peer_config(config, view, members.pending_reconfig.clone());
 
     let metrics = Arc::new(Metrics::default());

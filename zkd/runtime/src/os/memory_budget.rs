@@ -74,14 +74,6 @@ impl MemoryBudget {
         format_gauge("zkd_memory_soft_limit_bytes", help, self.soft_limit)
     }
 
-    /// Configures the allocator. Call it before any thread is started.
-    pub(crate) fn configure_allocator(self) {
-        let counts_mappings = memory_limit::resource_limit().is_some();
-        if counts_mappings || self.reserve_above_soft_limit < LOW_RESERVE_THRESHOLD {
-            malloc_trim::limit_fragmentation(counts_mappings);
-        }
-    }
-
     /// Returns the bytes to compare with the soft limit.
     ///
     /// A resource limit counts stacks and buffers that are mapped but not resident, which can
@@ -151,6 +143,18 @@ impl MemoryBudget {
 
     fn reserve_divided_by(self, divisor: u64) -> usize {
         usize::try_from(self.reserve_above_soft_limit / divisor).unwrap_or(usize::MAX)
+    }
+}
+
+/// Configures the allocator for the memory limits of this process.
+///
+/// Call it before the first thread is started. A thread that allocates earlier gets an arena of its
+/// own, which takes 64 MiB of `ulimit -v` for the life of the process.
+pub fn configure_allocator(load: &ThrottleConfig) {
+    let reserve = MemoryBudget::from_config(load).reserve_above_soft_limit;
+    let counts_mappings = memory_limit::resource_limit().is_some();
+    if counts_mappings || reserve < LOW_RESERVE_THRESHOLD {
+        malloc_trim::limit_fragmentation(counts_mappings);
     }
 }
 
