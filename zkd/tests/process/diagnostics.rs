@@ -314,3 +314,29 @@ fn counts_reads_and_writes_by_namespace_with_a_bounded_number_of_labels() {
         assert_eq!(node.metric(name).as_deref(), value, "{name}");
     }
 }
+
+#[test]
+fn different_namespaces_never_share_a_metric() {
+    let mut node = Node::standalone("");
+    node.start();
+    let labels = [
+        ("a b", "a__x20__b"),
+        ("a__x20__b", "a__x5f____x5f__x20__x5f____x5f__b"),
+        ("a_x20_b", "a_x20_b"),
+        ("__x20 ", "__x5f____x5f__x20__x20__"),
+        (" x20__", "__x20__x20__x5f____x5f__"),
+        ("Ä-1.b__xyz_x86_64", "Ä-1.b__xyz_x86_64"),
+        ("__other__", "__x2f____x5f____x5f__other__x5f____x5f__"),
+    ];
+
+    let mut client = node.connect();
+    for (name, _) in labels {
+        assert_eq!(client.create(&format!("/{name}"), b"").err, 0);
+    }
+
+    for (name, label) in labels {
+        let count = node.metric(&format!("cnt_{label}_write_per_namespace"));
+        assert_eq!(count.as_deref(), Some("1"), "{name}");
+    }
+    assert_eq!(node.metric("cnt___other___write_per_namespace"), None);
+}

@@ -249,15 +249,34 @@ fn emit_namespaces(metrics: &Metrics, emit: &mut impl FnMut(&str, Number)) {
     }
 }
 
-/// Escapes a znode name for use in a metric name, so that it cannot break a line or a column. An
-/// escaped character keeps its code, so that different namespaces are not added up.
+/// Escapes a znode name for use in a metric name, in which scrapers accept no other punctuation than
+/// `-`, `.` and `_`.
+///
+/// Different names have different results: a name that stays as it is has no escape sequence, and
+/// in any other result each `_` is part of one.
 fn sanitize(name: &str) -> String {
-    let escape = |character: char| match character {
-        '-' | '.' | '_' => character.to_string(),
-        _ if character.is_alphanumeric() => character.to_string(),
-        _ => format!("_x{:x}_", u32::from(character)),
+    let is_plain = |character: char| character.is_alphanumeric() || matches!(character, '-' | '.');
+    if name.split('_').all(|part| part.chars().all(is_plain)) && !has_escape_sequence(name) {
+        return name.to_owned();
+    }
+
+    let escape = |character: char| {
+        if is_plain(character) {
+            character.to_string()
+        } else {
+            format!("__x{:x}__", u32::from(character))
+        }
     };
     name.chars().map(escape).collect()
+}
+
+/// Returns true if a name contains `__x`, hexadecimal digits and `__`.
+fn has_escape_sequence(name: &str) -> bool {
+    name.match_indices("__x").any(|(start, opening)| {
+        let rest = &name[start + opening.len()..];
+        let after_digits = rest.trim_start_matches(|digit: char| digit.is_ascii_hexdigit());
+        after_digits.len() < rest.len() && after_digits.starts_with("__")
+    })
 }
 
 /// Emits the gauges that every serving server has.

@@ -17,6 +17,8 @@ use super::activity::operations;
 
 /// Label of the namespaces beyond the limit.
 const OTHER: &str = "__other__";
+/// Replacement for the name of a namespace that is itself called [`OTHER`]. No name has a slash.
+const NAMED_OTHER: &str = "/__other__";
 /// A namespace with a longer name in bytes gets no label of its own.
 const NAME_BYTES_MAX: usize = 128;
 /// Size in bytes of a `Stat`, which Apache adds to the size of every read.
@@ -167,8 +169,10 @@ impl Namespaces {
         let table = self.0.lock();
         let mut all = BTreeMap::from([(OTHER.to_owned(), table.other)]);
         for (name, usage) in &table.by_name {
-            let sum = all.entry(label(&String::from_utf8_lossy(name)));
-            let sum = sum.or_default();
+            let name = String::from_utf8_lossy(name);
+            let name = if name == OTHER { NAMED_OTHER } else { &name };
+
+            let sum = all.entry(label(name)).or_default();
             sum.reads.merge(&usage.reads);
             sum.writes.merge(&usage.writes);
             sum.quota_errors += usage.quota_errors;
