@@ -354,3 +354,17 @@ fn an_expired_session_is_followed_by_a_new_one() {
     assert_eq!(lines.last().unwrap(), "[zookeeper]");
     assert_eq!(shell.quit(), Some(0));
 }
+
+#[test]
+fn each_auth_option_adds_an_identity() {
+    let mut node = Node::standalone("");
+    node.start();
+
+    let args = ["-auth", "digest:ann:a", "--auth", "digest:bob:b", "whoami"];
+    let (code, stdout, stderr) = cli(&node.address.client(), &args);
+    assert_eq!(code, Some(0), "{stderr}");
+    let identities = String::from_utf8(stdout).unwrap();
+    for line in ["digest: ann", "digest: bob"] {
+        assert!(identities.contains(line), "{identities}");
+    }
+}

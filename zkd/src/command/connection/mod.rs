@@ -152,7 +152,8 @@ pub(super) struct Connection {
 impl ConnectArgs {
     /// Connects and authenticates, and waits until the server has all committed writes.
     pub(super) fn connect(&self, servers: &ConnectString) -> Result<Connection, CommandError> {
-        let identities = self.auth.iter().map(|auth| auth.split_once(':'));
+        let lines = self.auth.iter().flat_map(|value| value.lines());
+        let identities = lines.map(|line| line.split_once(':'));
         let identities: Option<Vec<_>> = identities.collect();
         let identities = identities.ok_or(ConnectionError::AuthSyntax)?;
         let options = SessionOptions {

@@ -88,14 +88,15 @@ pub(crate) struct ShellArgs {
     #[arg(long = "waitforconnection")]
     is_patient: bool,
 
-    /// Run `addauth` in each new session, as in digest:USER:PASSWORD. Each line is one identity.
+    /// Run `addauth` in each new session, as in digest:USER:PASSWORD. Repeatable; each line of a
+    /// value is one identity.
     #[arg(
         long,
         value_name = "SCHEME:CREDENTIALS",
         env = "ZKD_AUTH",
         hide_env_values = true
     )]
-    auth: Option<String>,
+    auth: Vec<String>,
 
     #[command(flatten)]
     access: SecurityArgs,
@@ -164,7 +165,7 @@ pub(crate) fn run(args: &ShellArgs) -> ExitStatus {
         },
         on_event: Arc::new(|_| ()),
         session: None,
-        identities: args.auth.clone().unwrap_or_default(),
+        identities: args.auth.clone(),
         is_authenticated: false,
         connect_string: args.server.clone(),
         servers,
@@ -214,8 +215,8 @@ struct Shell {
     on_event: EventCallback,
     /// The session, opened by the first command that needs it.
     session: Option<Arc<Session>>,
-    /// The value of `--auth`.
-    identities: String,
+    /// The values of `--auth`.
+    identities: Vec<String>,
     /// Whether the session has these identities.
     is_authenticated: bool,
     /// The connect string as typed, for the prompt.
@@ -416,7 +417,7 @@ impl Shell {
         if self.is_authenticated {
             return Ok(());
         }
-        for identity in self.identities.lines() {
+        for identity in self.identities.iter().flat_map(|value| value.lines()) {
             let parts = identity.split_once(':');
             let expected = || ShellError::usage("--auth: expected SCHEME:CREDENTIALS");
             let (scheme, credentials) = parts.ok_or_else(expected)?;
