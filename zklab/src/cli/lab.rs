@@ -52,14 +52,14 @@ pub struct UpArgs {
 pub struct DownArgs {
     /// Name of the lab (default: the value of --lab)
     pub name: Option<String>,
-    /// Stop the servers gracefully and keep their data for the next `zklab up`. Only a plain
-    /// `zklab down` deletes it
+    /// Stop the servers gracefully and keep their data for the next `zklab up`. A later
+    /// `zklab down` without this option deletes it
     #[arg(long)]
     pub keep_data: bool,
-    /// Tear down all labs
+    /// Tear down all labs, including those that have only kept data
     #[arg(long, conflicts_with = "name")]
     pub all: bool,
-    /// Succeed if the lab does not exist, and refuse to stop one whose --owner is another job
+    /// Do nothing if the lab is not running, and refuse to stop one whose --owner is another job
     #[arg(long)]
     pub if_up: bool,
 }

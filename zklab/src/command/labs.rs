@@ -29,10 +29,16 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, LabErr
     } else {
         vec![args.name.clone().unwrap_or_else(|| context.lab.clone())]
     };
+    let deletes_kept_data = !args.keep_data && !args.if_up;
 
     for lab in labs {
-        if args.if_up && !root.list_running_and_clean_up()?.contains(&lab) {
-            ensemble::not_up(&context.out, &lab);
+        let is_running = root.list_running_and_clean_up()?.contains(&lab);
+        if !is_running && args.if_up {
+            ensemble::not_up(&context.out, &lab, root.kept_data_dirs(&lab).first());
+            continue;
+        }
+        if !is_running && deletes_kept_data && root.remove_kept_data(&lab)? {
+            ensemble::kept_data_deleted(&context.out, &lab);
             continue;
         }
         if args.if_up {
@@ -51,6 +57,14 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, LabErr
         connection.wait_for_supervisor_exit();
         if let Some(report) = report {
             ensemble::down(&context.out, &report, args.all);
+        }
+    }
+
+    if args.all && deletes_kept_data {
+        for lab in root.labs_with_kept_data() {
+            if root.remove_kept_data(&lab)? {
+                ensemble::kept_data_deleted(&context.out, &lab);
+            }
         }
     }
     Ok(Exit::Ok)

@@ -78,6 +78,12 @@ fn build_up_request(context: &Context, args: &UpArgs) -> Result<UpRequest, LabEr
     if args.lab.net.is_none() {
         lab.net = default_network(&lab, &servers);
     }
+    // The free space, which otherwise decides, may have changed since the data was kept.
+    if lab.data == "auto"
+        && let Some(kind) = RuntimeDir::open()?.kept_data_kind(&context.lab)
+    {
+        kind.clone_into(&mut lab.data);
+    }
 
     let default_timeout = Duration::from_secs(if servers.has_apache() { 60 } else { 10 });
     Ok(UpRequest {

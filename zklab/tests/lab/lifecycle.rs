@@ -504,6 +504,54 @@ fn only_a_plain_down_deletes_kept_data() {
     assert!(!kept.exists());
 }
 
+/// Starts a lab with `options`, stops it with `--keep-data`, and returns its data directory.
+fn keep_data(lab: &LabFixture, name: &str, options: &str) -> std::path::PathBuf {
+    lab.expect(0, &format!("up {name} {options}"));
+    let report = lab.json(&format!("down {name} --keep-data"));
+    report["kept"].as_str().unwrap().into()
+}
+
+#[test]
+fn down_deletes_the_kept_data_of_the_stopped_labs_that_it_names() {
+    let lab = LabFixture::new();
+    let other_root = LabFixture::new();
+    let first = keep_data(&lab, "first", "--nodes 1");
+    let second = keep_data(&lab, "second", "--nodes 1");
+    let foreign = keep_data(&other_root, "first", "--nodes 1");
+
+    assert!(lab.expect(0, "down first --if-up").contains("data kept"));
+    lab.expect(0, "down --all --if-up");
+    lab.expect(0, "down --all --keep-data");
+    lab.expect(2, "down first --keep-data");
+    assert!(first.exists() && second.exists());
+
+    assert!(lab.expect(0, "down first").contains("data deleted"));
+    assert!(!first.exists() && second.exists());
+    lab.expect(2, "down first");
+
+    assert!(lab.expect(0, "down --all").contains("data deleted"));
+    assert!(!second.exists() && foreign.exists());
+    other_root.expect(0, "down first");
+}
+
+#[test]
+fn down_also_deletes_the_kept_data_that_the_lab_does_not_use() {
+    let lab = LabFixture::new();
+    let on_disk = keep_data(&lab, "default", "--nodes 1 --data disk");
+    let on_tmpfs = keep_data(&lab, "default", "--nodes 3 --data tmpfs");
+
+    lab.expect(0, "up --nodes 2 --data tmpfs");
+    assert!(lab.expect(0, "down").contains("data deleted"));
+    assert!(!on_tmpfs.exists() && !on_disk.exists());
+}
+
+#[test]
+fn up_continues_with_data_that_was_kept_on_disk() {
+    let lab = LabFixture::new();
+    let kept = keep_data(&lab, "default", "--nodes 1 --data disk");
+    assert_eq!(keep_data(&lab, "default", "--nodes 1"), kept);
+}
+
 #[test]
 fn the_short_help_does_not_depend_on_the_selected_lab() {
     let lab = LabFixture::new();

@@ -97,7 +97,7 @@ pub struct Lab {
     znode_owners: znode_owners::OwnerTracker,
     /// The imported znodes and the clients' writes to them, if a case will compare them.
     import: OnceLock<(Arc<ImportedZnodes>, ClientWrites)>,
-    /// The nodes whose directories an earlier lab has kept.
+    /// The nodes whose directories an earlier lab has kept, whether or not this lab runs them.
     inherited_nodes: Vec<NodeId>,
     root: RuntimeDir,
     dir: LabDir,
@@ -113,7 +113,7 @@ enum DataRemoval {
     Nothing,
     /// The directories that this lab has created.
     Created,
-    /// Also those that it has inherited.
+    /// Also all that earlier labs with its name have kept.
     Everything,
 }
 
@@ -416,10 +416,9 @@ impl Lab {
         };
         let (dir, lock) = root.create_and_lock_lab_dir(&spec.name, &cleanup)?;
         // The leftovers of a dead lab are gone now, so any data that remains was kept on purpose.
-        let (inherited, created): (Vec<_>, Vec<_>) =
-            nodes.iter().partition(|node| node.dir.exists());
-        let inherited_nodes = Vec::from_iter(inherited.iter().map(|node| node.id));
-        cleanup.nodes = Vec::from_iter(created.iter().map(|node| node.id));
+        let inherited_nodes = lab_dir::stored_nodes(&spec.data_dir);
+        let ids = nodes.iter().map(|node| node.id);
+        cleanup.nodes = ids.filter(|id| !inherited_nodes.contains(id)).collect();
         dir.save_cleanup_list(&cleanup)?;
 
         log_to(&dir)?;
@@ -545,14 +544,19 @@ impl Lab {
         descendants::kill_marked_processes(std::process::id(), &spec.data_dir);
         self.save_cleanup_list(removal)?;
         self.root.remove(&self.dir)?;
+        // An earlier lab may have kept its data on disk while this one used tmpfs, or the reverse.
+        if removal == DataRemoval::Everything && !keep {
+            self.root.remove_kept_data(&spec.name)?;
+        }
 
+        let has_data = !lab_dir::stored_nodes(&spec.data_dir).is_empty();
         Ok(DownReport {
             v: 1,
             cmd: "down".to_owned(),
             lab: spec.name.clone(),
             nodes: self.ensemble.ids().len(),
             ms: ms(now_us() - begin),
-            kept: keep.then(|| spec.data_dir.clone()),
+            kept: (keep && has_data).then(|| spec.data_dir.clone()),
         })
     }
 
@@ -560,9 +564,11 @@ impl Lab {
     fn save_cleanup_list(&self, removal: DataRemoval) -> Result<(), LabError> {
         let spec = &self.ensemble.spec;
         let mut nodes = self.ensemble.ids();
-        if removal == DataRemoval::Created {
-            nodes.retain(|node| !self.inherited_nodes.contains(node));
+        nodes.retain(|node| !self.inherited_nodes.contains(node));
+        if removal == DataRemoval::Everything {
+            nodes.extend(&self.inherited_nodes);
         }
+
         self.dir.save_cleanup_list(&CleanupList {
             data_dir: spec.data_dir.clone(),
             nodes,

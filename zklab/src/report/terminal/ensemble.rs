@@ -1,5 +1,7 @@
 //! Terminal output for ensembles: `up`, `status`, `ls`, and actions on nodes.
 
+use std::path::PathBuf;
+
 use tabled::builder::Builder;
 use tabled::settings::object::{Columns, Rows};
 use tabled::settings::{Alignment, Modify, Padding, Style};
@@ -584,17 +586,31 @@ fn changed_line(out: &Printer, report: &MemberReport) -> String {
     format!("{id} {addr} {role}{synced}, serving after {took}")
 }
 
-/// Prints the result of `down --if-up` for a lab that is not running.
-pub(crate) fn not_up(out: &Printer, lab: &str) {
-    out.json(&DownReport {
+/// Prints the result of `down --if-up` for a lab that is not running, and may have `kept` data.
+pub(crate) fn not_up(out: &Printer, lab: &str, kept: Option<&PathBuf>) {
+    let outcome = match kept {
+        Some(dir) => format!("data kept in {}", dir.display()),
+        None => "nothing to do".to_owned(),
+    };
+    out.json(&report_without_nodes(lab, kept.cloned()));
+    out.line(&format!("lab {lab} is not running; {outcome}"));
+}
+
+/// Prints the result of `down` for a lab that had only kept data.
+pub(crate) fn kept_data_deleted(out: &Printer, lab: &str) {
+    out.json(&report_without_nodes(lab, None));
+    out.line(&format!("lab {lab} is not running; kept data deleted"));
+}
+
+fn report_without_nodes(lab: &str, kept: Option<PathBuf>) -> DownReport {
+    DownReport {
         v: 1,
         cmd: "down".to_owned(),
         lab: lab.to_owned(),
         nodes: 0,
         ms: 0.0,
-        kept: None,
-    });
-    out.line(&format!("lab {lab} is not running; nothing to do"));
+        kept,
+    }
 }
 
 /// Prints the result of `down`.

@@ -11,6 +11,8 @@
 //! not used, because it does not always exist and is removed when the login session ends. For the
 //! same reasons, `TMPDIR` applies only if `/tmp` is not writable.
 
+mod kept_data;
+
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -25,6 +27,7 @@ use zklab_base::id::NodeId;
 use zklab_base::process_stat;
 use zklab_net::probe::login::Login;
 
+pub(super) use self::kept_data::stored_nodes;
 use crate::disk::free_space::writable_bytes;
 use crate::node::descendants;
 
@@ -517,22 +520,14 @@ impl LabDir {
             descendants::kill_marked_processes(cleanup.supervisor, &cleanup.data_dir);
             cleanup.wait_for_servers_to_exit();
             // Another lab may have claimed the data directory in the meantime.
-            cleanup.keep_data |= cleanup.is_data_dir_locked();
+            cleanup.keep_data |= is_data_dir_locked(&cleanup.data_dir);
         }
         self.remove_with(cleanup)
     }
 
     fn remove_with(&self, cleanup: Option<CleanupList>) -> Result<(), LabError> {
         if let Some(cleanup) = cleanup.filter(|of| !of.keep_data) {
-            for dir in cleanup.dirs() {
-                ignore_not_found(fs::remove_dir_all(dir))?;
-            }
-            crate::node::tls::remove_authority(&cleanup.data_dir);
-            // This fails if the directory contains other files, in which case it must stay.
-            let _ = fs::remove_dir(&cleanup.data_dir);
-            if let Some(shared) = cleanup.data_dir.parent() {
-                let _ = fs::remove_dir(shared);
-            }
+            remove_data(&cleanup.data_dir, &cleanup.nodes)?;
         }
         // The cleanup list marks the directory as a lab's, so it is removed last.
         for entry in fs::read_dir(&self.dir).into_iter().flatten().flatten() {
@@ -570,12 +565,6 @@ impl CleanupList {
         }
     }
 
-    /// Returns true if a lab currently holds the lock on the data directory.
-    fn is_data_dir_locked(&self) -> bool {
-        let data = File::open(&self.data_dir);
-        data.is_ok_and(|data| matches!(data.try_lock(), Err(TryLockError::WouldBlock)))
-    }
-
     /// Returns the nodes' directories.
     fn dirs(&self) -> impl Iterator<Item = PathBuf> {
         let nodes = self.nodes.iter();
@@ -593,6 +582,27 @@ impl CleanupList {
             sleep(POLL_INTERVAL);
         }
     }
+}
+
+/// Returns true if a lab currently holds the lock on a data directory.
+fn is_data_dir_locked(data_dir: &Path) -> bool {
+    let data = File::open(data_dir);
+    data.is_ok_and(|data| matches!(data.try_lock(), Err(TryLockError::WouldBlock)))
+}
+
+/// Removes the directories of `nodes` from a data directory, and then that directory if it is empty.
+fn remove_data(data_dir: &Path, nodes: &[NodeId]) -> Result<(), LabError> {
+    for node in nodes {
+        ignore_not_found(fs::remove_dir_all(data_dir.join(node.to_string())))?;
+    }
+    crate::node::tls::remove_authority(data_dir);
+
+    // This fails if the directory contains other files, in which case it must stay.
+    let _ = fs::remove_dir(data_dir);
+    if let Some(shared) = data_dir.parent() {
+        let _ = fs::remove_dir(shared);
+    }
+    Ok(())
 }
 
 /// Returns the names of the other users on this host who have labs.
