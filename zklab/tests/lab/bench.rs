@@ -121,7 +121,8 @@ fn a_rate_without_effect_is_not_claimed() {
 
 #[test]
 fn two_servers_can_share_a_data_directory() {
-    let (lab, dir) = (LabFixture::new(), tempfile::tempdir().unwrap());
+    let lab = LabFixture::new();
+    let dir = tempfile::tempdir_in(lab.dir()).unwrap();
     let args = format!(
         "read --nodes 1 --clients 1 --keys 9 --for 1s --warm-up 10ms --data {} --against {}",
         dir.path().display(),
@@ -140,7 +141,8 @@ fn election_benchmark_rejects_external_servers() {
 
 #[test]
 fn baseline_is_best_relay_mode_and_leaves_no_files() {
-    let (lab, dir) = (LabFixture::new(), tempfile::tempdir().unwrap());
+    let lab = LabFixture::new();
+    let dir = tempfile::tempdir_in(lab.dir()).unwrap();
     let args = format!(
         "floor --for 300ms --warm-up 0ms --data {}",
         dir.path().display()

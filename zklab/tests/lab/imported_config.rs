@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use zkd_proto::prng::Prng;
 
-use crate::fixture::LabFixture;
+use crate::fixture::{LabFixture, shell_quote};
 
 const PASSWORD: &str = "store-pw-4711";
 const ZNODE_DATA: &str = "private-payload";
@@ -103,10 +103,11 @@ fn run_keeps_secrets_and_imported_data_in_its_private_directory_and_can_be_repla
     let lab = LabFixture::new();
     create_production(&lab);
     fs::write(lab.dir().join("pw"), PASSWORD).unwrap();
-    let step = format!("test $(cat $(sed -n 's/.*passwordPath=//p' $CONFIG)) = {PASSWORD}");
+    let step =
+        format!(r#"test "$(cat "$(sed -n 's/.*passwordPath=//p' "$CONFIG")")" = {PASSWORD}"#);
     let check = format!(
         "CONFIG=$({} --json env | grep -o '/[^\"]*/zoo.cfg'); {step} && exit 9",
-        env!("CARGO_BIN_EXE_zklab")
+        shell_quote(Path::new(env!("CARGO_BIN_EXE_zklab")))
     );
     fs::write(lab.dir().join("check.sh"), check).unwrap();
     let restart = format!("restart n1 set ssl.trustStore.password={PASSWORD}");
@@ -273,11 +274,12 @@ fn run_fails_if_a_server_has_lost_imported_znodes() {
 
     // At its first start, this server replaces the imported data with the older data.
     let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
-    let older = lab.dir().join("older/n1/data/version-2");
+    let zkd = shell_quote(&zkd);
+    let older = shell_quote(&lab.dir().join("older/n1/data/version-2"));
     let script = format!(
         "#!/bin/sh\ndata=$(sed -n 's/^dataDir=//p' \"$2\")\n\
-         [ -d {older:?} -a -d \"$data\" ] && rm -r \"$data/version-2\" && mv {older:?} \"$data\"\n\
-         exec {zkd:?} \"$@\"\n"
+         [ -d {older} -a -d \"$data\" ] && rm -r \"$data/version-2\" && mv {older} \"$data\"\n\
+         exec {zkd} \"$@\"\n"
     );
     fs::write(lab.dir().join("lossy"), script).unwrap();
     fs::set_permissions(lab.dir().join("lossy"), fs::Permissions::from_mode(0o755)).unwrap();
@@ -342,9 +344,10 @@ fn server_decides_whether_it_starts_from_logs_without_a_snapshot() {
 fn upgrade_switches_each_node_to_the_new_server_and_back() {
     let lab = LabFixture::new();
     let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
+    let zkd = shell_quote(&zkd);
+    let starts = shell_quote(&lab.dir().join("starts"));
     for name in ["old", "new"] {
-        let starts = lab.dir().join("starts");
-        let script = format!("#!/bin/sh\necho {name} >>{starts:?}\nexec {zkd:?} \"$@\"\n");
+        let script = format!("#!/bin/sh\necho {name} >>{starts}\nexec {zkd} \"$@\"\n");
         fs::write(lab.dir().join(name), script).unwrap();
         fs::set_permissions(lab.dir().join(name), fs::Permissions::from_mode(0o755)).unwrap();
     }

@@ -8,7 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-use crate::fixture::{LabFixture, wait_until};
+use crate::fixture::{LabFixture, shell_quote, wait_until};
 
 fn nodes(status: &Value) -> &Vec<Value> {
     status["nodes"].as_array().unwrap()
@@ -359,7 +359,7 @@ fn server_exit_during_startup_tears_down_the_lab() {
 #[test]
 fn user_data_directory_outlives_the_lab() {
     let lab = LabFixture::new();
-    let data = tempfile::tempdir().unwrap();
+    let data = tempfile::tempdir_in(lab.dir()).unwrap();
     let up = format!("up --nodes 3 --data {}", data.path().display());
     lab.json(&up);
     lab.expect(0, "cli create /kept x");
@@ -412,9 +412,9 @@ fn write_start_script(lab: &LabFixture) -> (std::path::PathBuf, std::path::PathB
     let (script, pid_file) = (dir.join("start"), dir.join("number"));
     let zkd = Path::new(env!("CARGO_BIN_EXE_zklab")).with_file_name("zkd");
     let text = format!(
-        "#!/bin/sh\n'{}' \"$@\" &\necho $! >'{}'\nwait\n",
-        zkd.display(),
-        pid_file.display()
+        "#!/bin/sh\n{} \"$@\" &\necho $! >{}\nwait\n",
+        shell_quote(&zkd),
+        shell_quote(&pid_file)
     );
     std::fs::write(&script, text).unwrap();
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755)).unwrap();

@@ -11,7 +11,7 @@ fn service_options() -> [String; 2] {
     let zkd = Path::new(ZKLAB).with_file_name("zkd");
     [
         format!(
-            "--app=web=readlink /proc/self/ns/net >$ZKLAB_CASE_DIR/net; while :; do \
+            "--app=web=readlink /proc/self/ns/net >\"$ZKLAB_CASE_DIR/net\"; while :; do \
              {{ echo create -e /web; while sleep 0.05; do echo ls /; done; }} | \
              {} cli --server $ZK_HOSTS --waitforconnection; done",
             zkd.display()
@@ -26,7 +26,7 @@ fn session_from_before_the_faults_expires_and_the_command_needs_none() {
     let options = [
         &app,
         &ready,
-        "--verify=readlink /proc/self/ns/net | cmp - $ZKLAB_CASE_DIR/net",
+        "--verify=readlink /proc/self/ns/net | cmp - \"$ZKLAB_CASE_DIR/net\"",
         "--nodes=1",
         "--strict",
         "--json",

@@ -55,11 +55,11 @@ fn verification_meets_no_fault_and_no_session_of_the_command() {
         zkd.display()
     );
     let verify = format!(
-        "--verify=[ -e $ZKLAB_CASE_DIR/ran ] && {client} create /b && ! {client} stat /lock"
+        "--verify=[ -e \"$ZKLAB_CASE_DIR/ran\" ] && {client} create /b && ! {client} stat /lock"
     );
     // The script exits while its client owns `/lock`, and while the servers are down.
     let script = format!(
-        "touch $ZKLAB_CASE_DIR/ran; {{ echo create -e /lock; sleep 1000; }} | zk & \
+        "touch \"$ZKLAB_CASE_DIR/ran\"; {{ echo create -e /lock; sleep 1000; }} | zk & \
          until {ZKLAB} status --json | grep -q '\"state\":\"down\"'; do sleep 0.05; done"
     );
     let options = [
