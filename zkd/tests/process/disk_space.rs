@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::time::SystemTime;
 
 use nix::sys::statvfs::statvfs;
 use zkd::jute::Record;
@@ -210,7 +211,14 @@ fn history_is_purged_only_if_that_helps_and_never_the_operators_files() {
     assert_eq!(node.stop(), Some(0));
     volume.leave_free(0);
     node.start();
-    assert!(!oldest.exists() && !dirs[1].exists(), "{}", node.log());
+    assert!(!oldest.exists() && dirs[1].exists(), "{}", node.log());
+
+    assert_eq!(node.stop(), Some(0));
+    let discarded = fs::File::open(&dirs[1]).unwrap();
+    discarded.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    volume.leave_free(0);
+    node.start();
+    assert!(!dirs[1].exists(), "{}", node.log());
     assert!(dirs[0].join("log.1").exists());
     assert!(node.connect().get("/value").is_some());
 }
@@ -245,4 +253,53 @@ fn a_full_volume_keeps_the_fallback_of_a_corrupt_snapshot() {
             node.log()
         );
     }
+}
+
+#[test]
+fn retained_files_stay_while_writes_fit_and_go_once_they_do_not() {
+    if unshare_option().is_none() {
+        return;
+    }
+    let mut node = Node::standalone("autopurge.snapRetainCount=10");
+    let volume = SmallVolume::mount(&node, "data", 16);
+    let discarded = volume.path.join("discarded.auto.1");
+    fs::create_dir(&discarded).unwrap();
+    fs::write(discarded.join("log.1"), [1; 3000]).unwrap();
+    for _ in 0..4 {
+        node.start();
+        overwrite(&node, 1, 1, 1);
+        assert_eq!(node.stop(), Some(0));
+    }
+    let files = [node.files("log."), node.files("snapshot.")].concat();
+
+    for free_kib in [900, 600, 200] {
+        volume.leave_free(free_kib << 10);
+        node.start();
+        overwrite(&node, 10, 10, 1);
+        assert!(files.iter().all(|file| file.exists()), "{}", node.log());
+        assert_eq!(node.stop(), Some(0));
+    }
+
+    node.start();
+    overwrite(&node, 250_000, 250_000, 1);
+    assert!(!files.iter().all(|file| file.exists()), "{}", node.log());
+    assert!(discarded.exists(), "{}", node.log());
+}
+
+#[test]
+fn a_tree_that_does_not_compress_survives_on_a_new_server() {
+    if unshare_option().is_none() {
+        return;
+    }
+    let mut node = Node::standalone("snapshot.compression.method=snappy");
+    let _volume = SmallVolume::mount(&node, "data", 16);
+    node.start();
+
+    let mut prng = Prng::new(0);
+    let value = Vec::from_iter((0..200_000).map(|_| prng.below(256) as u8));
+    let mut client = node.connect();
+    for number in 0..25 {
+        assert_eq!(client.create(&format!("/{number}"), &value).err, 0);
+    }
+    overwrite(&node, 24 * MIB, 200_000, 1);
 }

@@ -15,6 +15,11 @@ impl<D: Disk> Storage<D> {
         self.log.chain = LogChain::after(self.log.last);
     }
 
+    /// Sets whether the log allocates space ahead of its records, which a full volume cannot spare.
+    pub fn set_log_fills_ahead(&mut self, fills_ahead: bool) {
+        self.log.fills_ahead = fills_ahead;
+    }
+
     /// Returns the links between the files of the transaction log.
     pub fn log_chain(&self) -> &LogChain {
         &self.log.chain

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use zkd_proto::log;
 use zkd_replication::storage::{AUTO_DISCARD_PREFIX, Dir, Disk};
 
-/// Time for which a directory is kept while its volume has space.
+/// Time for which a directory is kept, unless the server would stop for lack of its space.
 const RETENTION: Duration = Duration::from_hours(7 * 24);
 
 /// Returns the directories in and beside `version_dir`, each with the time of its last change.
@@ -31,16 +31,19 @@ pub(super) fn list(version_dir: &Path) -> Vec<(SystemTime, PathBuf)> {
     dirs.collect()
 }
 
+/// Returns true if a directory that was last changed at this time need not be kept any longer.
+pub(super) fn is_expired(changed_at: SystemTime) -> bool {
+    changed_at.elapsed().is_ok_and(|age| age > RETENTION)
+}
+
 /// Returns the directories `discarded.auto.N` of a server that are older than seven days.
 pub fn expired_discarded_dirs(disk: &impl Disk) -> Vec<PathBuf> {
     let all = [Dir::Snap, Dir::Log]
         .map(|dir| list(&disk.path(dir, "")))
         .concat();
-    let is_expired =
-        |changed_at: &SystemTime| changed_at.elapsed().is_ok_and(|age| age > RETENTION);
     let expired = all
         .into_iter()
-        .filter(|(changed_at, _)| is_expired(changed_at));
+        .filter(|(changed_at, _)| is_expired(*changed_at));
 
     let mut dirs = Vec::from_iter(expired.map(|(_, dir)| dir));
     dirs.sort();

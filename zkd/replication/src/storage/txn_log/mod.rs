@@ -97,6 +97,8 @@ pub(super) struct LogWriter<D: Disk> {
     disk: D,
     /// `preAllocSize`; 0 lets files grow with their records.
     prealloc_bytes: u64,
+    /// Whether zeros are written ahead of the records, which makes an fsync faster.
+    pub(super) fills_ahead: bool,
     force_sync: bool,
     /// The file being written; `None` until the next append starts one.
     file: Option<OpenLog<D::File>>,
@@ -143,6 +145,7 @@ impl<D: Disk> LogWriter<D> {
         Self {
             disk,
             prealloc_bytes,
+            fills_ahead: true,
             force_sync,
             file: None,
             rolls_on_next_append: false,
@@ -210,7 +213,7 @@ impl<D: Disk> LogWriter<D> {
             log.fsync(&self.disk)?;
         }
 
-        log.write(&self.batch, self.prealloc_bytes)?;
+        log.write(&self.batch, self.prealloc_bytes, self.fills_ahead)?;
         self.batch.clear();
         self.batch.shrink_to(BATCH_RETAINED_CAPACITY);
 
@@ -295,7 +298,11 @@ impl<D: Disk> LogWriter<D> {
             allocated_end: 0,
             length: FileHeader::LEN as u64,
         };
-        log.write(&FileHeader::log().to_vec(), self.prealloc_bytes)?;
+        log.write(
+            &FileHeader::log().to_vec(),
+            self.prealloc_bytes,
+            self.fills_ahead,
+        )?;
 
         if self.force_sync {
             let mut marker = SyncMarker::for_new_log(&log.file, self.last)
@@ -333,7 +340,12 @@ impl<D: Disk> LogWriter<D> {
 
 impl<F: DiskFile> OpenLog<F> {
     /// Appends `batch`, and extends and zero-fills the padding if necessary.
-    fn write(&mut self, batch: &[u8], prealloc_bytes: u64) -> Result<(), StorageError> {
+    fn write(
+        &mut self,
+        batch: &[u8],
+        prealloc_bytes: u64,
+        fills_ahead: bool,
+    ) -> Result<(), StorageError> {
         let end = self.position + batch.len() as u64;
         if prealloc_bytes > 0 {
             // Apache ZooKeeper checks before each record and zkd once per batch; the resulting
@@ -355,7 +367,11 @@ impl<F: DiskFile> OpenLog<F> {
 
         let is_past_filled = end > self.allocated_end;
         self.allocated_end = self.allocated_end.max(end);
-        if prealloc_bytes > 0 && is_past_filled && batch.len() < ZERO_FILL_BATCH_BYTES_MAX {
+        if fills_ahead
+            && prealloc_bytes > 0
+            && is_past_filled
+            && batch.len() < ZERO_FILL_BATCH_BYTES_MAX
+        {
             self.zero_fill_ahead()?;
         }
         Ok(())

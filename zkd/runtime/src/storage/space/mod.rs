@@ -12,14 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use zkd_proto::log;
-use zkd_replication::storage::offline::list_snapshots;
-use zkd_replication::storage::{
-    Compression, Dir, Disk, DiskFile, RealDisk, StorageError, snapshot_bytes,
-};
+use zkd_replication::storage::{Compression, Dir, RealDisk, StorageError, snapshot_bytes};
 use zkd_replication::zab::{BatchId, FlowLimits, Write};
 
 use self::plan::{Demand, Shortage, ample_bytes};
-use self::survey::{CorruptSnapshots, SpaceRemedy, Volume};
+use self::survey::{CorruptSnapshots, SpaceRemedy, Volume, newest_snapshot_and_log_bytes};
 use super::{DriverSender, Mutex, SnapshotActivity, Worker, txn_bytes};
 
 /// Bytes of transactions between two checks of the free space.
@@ -82,8 +79,8 @@ impl FreeSpace {
         text
     }
 
-    /// Measures the volumes of `disk`, on which a snapshot and a write take these bytes.
-    fn measure(&self, disk: &RealDisk, snapshot: u64, write: Option<u64>) -> Vec<Volume> {
+    /// Measures the volumes of `disk`, on which the server is about to store `demand`.
+    fn measure(&self, disk: &RealDisk, demand: Demand) -> Vec<Volume> {
         let spaces = [Dir::Snap, Dir::Log].map(|dir| volume::usable_space(disk, dir));
         for (gauge, space) in self.bytes.iter().zip(spaces) {
             gauge.store(
@@ -92,18 +89,29 @@ impl FreeSpace {
             );
         }
         let is_shared = spaces[1].is_some_and(|space| space.has_snapshots);
-        let shared_bytes = if is_shared { snapshot } else { 0 };
+        let shared_bytes = if is_shared { demand.snapshot } else { 0 };
         self.shared_snapshot_bytes
             .store(shared_bytes, Ordering::Relaxed);
 
-        let volume = |index: usize, dirs: &'static [Dir], snapshot| {
+        let volume = |index: usize, dirs: &'static [Dir], demand| {
             let free = spaces[index]?.free;
-            let demand = Demand { snapshot, write };
             Some(Volume { dirs, free, demand })
         };
+        let of_log = Demand {
+            write: demand.write,
+            ..Demand::default()
+        };
+        // Transactions take no space beside the snapshots.
+        let of_snapshots = Demand {
+            write: demand.write.map(|_| 0),
+            ..demand
+        };
         let volumes = match is_shared {
-            true => [volume(1, &[Dir::Snap, Dir::Log], snapshot), None],
-            false => [volume(0, &[Dir::Snap], snapshot), volume(1, &[Dir::Log], 0)],
+            true => [volume(1, &[Dir::Snap, Dir::Log], demand), None],
+            false => [
+                volume(0, &[Dir::Snap], of_snapshots),
+                volume(1, &[Dir::Log], of_log),
+            ],
         };
         volumes.into_iter().flatten().collect()
     }
@@ -117,6 +125,8 @@ pub(super) struct SpaceMonitor {
     pub(super) free: Arc<FreeSpace>,
     pub(super) bytes_until_check: u64,
     pub(super) corrupt: CorruptSnapshots,
+    /// True while space is made for a batch with a [`Write::Snapshot`].
+    pub(super) writes_snapshot: bool,
 }
 
 /// Returns the remedy for the `volumes` that may lack space.
@@ -127,20 +137,17 @@ fn find_remedy(
     corrupt: &CorruptSnapshots,
 ) -> SpaceRemedy {
     let mut remedy = SpaceRemedy::new(corrupt);
-    for volume in volumes {
+    for mut volume in volumes.iter().copied().rev() {
+        // The log's volume comes first. If it cannot go on without a snapshot, another volume must
+        // make room for that.
+        volume.demand.writes_snapshot |= remedy.plan.is_last_chance && volume.demand.snapshot > 0;
         if volume.free < ample_bytes(volume.demand)
-            && let Err(error) = remedy.add(disk, volume, retain_count)
+            && let Err(error) = remedy.add(disk, &volume, retain_count)
         {
             log::warn!(peer = "disk", %error, "failed to measure the files of a nearly full disk");
         }
     }
     remedy
-}
-
-/// Returns the size of the newest snapshot file.
-fn newest_snapshot_bytes(disk: &RealDisk) -> Option<u64> {
-    let (_, name) = list_snapshots(disk).ok()?.pop()?;
-    disk.open(Dir::Snap, &name).ok()?.size().ok()
 }
 
 /// Purges a volume that is too full for a start, provided that the server `may_start` with its data.
@@ -149,10 +156,14 @@ pub(crate) fn purge_before_start(
     retain_count: usize,
     may_start: impl Fn() -> bool,
 ) {
-    let snapshot = newest_snapshot_bytes(disk).unwrap_or(0);
+    let demand = Demand {
+        snapshot: newest_snapshot_and_log_bytes(disk).map_or(0, |(snapshot, _)| snapshot),
+        write: Some(0),
+        ..Demand::default()
+    };
     let corrupt = CorruptSnapshots::default();
     loop {
-        let volumes = FreeSpace::default().measure(disk, snapshot, Some(0));
+        let volumes = FreeSpace::default().measure(disk, demand);
         let remedy = find_remedy(disk, &volumes, retain_count, &corrupt);
         let is_due = remedy.plan.shortage == Shortage::Full && remedy.removes_files();
         if !is_due || !may_start() || remedy.purge(disk) {
@@ -200,16 +211,30 @@ impl Worker {
         }
         self.space.bytes_until_check = CHECK_INTERVAL_BYTES;
 
-        let remedy = self.check_space(Some(self.unflushed_bytes));
-        if remedy.plan.shortage < Shortage::Urgent {
-            self.start_remedy(remedy);
-            return Ok(());
-        }
+        self.space.writes_snapshot = has_snapshot;
+        let shortage = self.remedy_shortage(bytes);
+        self.space.writes_snapshot = false;
 
-        // The earlier batches must reach the tree, so that a snapshot can replace their log.
-        self.batch_executor.flush(&mut self.host)?;
-        self.unflushed_bytes = bytes;
-        let mut remedy = self.purge_and_check_space(bytes);
+        // A full volume has no margin for unchecked writes, or for zeros after them.
+        let is_full = shortage? == Shortage::Full;
+        if is_full {
+            self.space.bytes_until_check = 0;
+        }
+        self.batch_executor
+            .storage_mut()
+            .set_log_fills_ahead(!is_full);
+        Ok(())
+    }
+
+    /// Executes or starts the remedies for a write of `bytes`. Returns the remaining shortage.
+    fn remedy_shortage(&mut self, bytes: u64) -> Result<Shortage, StorageError> {
+        let mut remedy = self.check_space(Some(self.unflushed_bytes));
+        if remedy.plan.shortage >= Shortage::Urgent {
+            // The earlier batches must reach the tree, so that a snapshot can replace their log.
+            self.batch_executor.flush(&mut self.host)?;
+            self.unflushed_bytes = bytes;
+            remedy = self.purge_and_check_space(bytes);
+        }
         if remedy.plan.shortage >= Shortage::Urgent
             && let Some(snapshot) = self.snapshots.latest.take()
         {
@@ -218,13 +243,14 @@ impl Worker {
             remedy = self.purge_and_check_space(bytes);
         }
 
-        if remedy.plan.shortage < Shortage::Urgent {
+        let shortage = remedy.plan.shortage;
+        if shortage < Shortage::Urgent {
             self.start_remedy(remedy);
         } else if remedy.plan.is_snapshot_due {
-            self.snapshot_for_space(remedy.plan.shortage);
-            self.purge_and_check_space(bytes);
+            self.snapshot_for_space(shortage);
+            return Ok(self.purge_and_check_space(bytes).plan.shortage);
         }
-        Ok(())
+        Ok(shortage)
     }
 
     /// Checks the space that other programs may have taken, without a pending write.
@@ -242,15 +268,23 @@ impl Worker {
     pub(super) fn check_space(&self, write: Option<u64>) -> SpaceRemedy {
         let storage = self.batch_executor.storage();
         let disk = storage.disk();
-        let mut snapshot = snapshot_bytes(&self.host.server.tree().read());
-        let mut volumes = self.space.free.measure(disk, snapshot, write);
+        let demand = Demand {
+            snapshot: snapshot_bytes(&self.host.server.tree().read()),
+            snapshot_saving: 0,
+            writes_snapshot: self.space.writes_snapshot,
+            write,
+        };
+        let mut volumes = self.space.free.measure(disk, demand);
 
-        // Compression makes a snapshot smaller by a factor that only the previous one shows.
         let is_short = |volume: &Volume| volume.free < ample_bytes(volume.demand);
-        if storage.options().compression != Compression::None && volumes.iter().any(is_short) {
-            let with_growth = newest_snapshot_bytes(disk).map(|bytes| 2 * bytes);
-            snapshot = snapshot.min(with_growth.unwrap_or(snapshot));
-            volumes = self.space.free.measure(disk, snapshot, write);
+        if storage.options().compression != Compression::None
+            && volumes.iter().any(is_short)
+            && let Some((newest, logged)) = newest_snapshot_and_log_bytes(disk)
+        {
+            volumes = self
+                .space
+                .free
+                .measure(disk, demand.compressed(newest, logged));
         }
 
         let Some(retain_count) = self.space.retain_count else {

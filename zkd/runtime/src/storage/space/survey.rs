@@ -9,6 +9,7 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 use zkd_proto::log;
+use zkd_replication::storage::offline::list_snapshots;
 use zkd_replication::storage::{
     Dir, Disk, RealDisk, SpacePurge, StorageError, purge_for_space, unneeded_files,
 };
@@ -53,6 +54,7 @@ fn snapshot_version(disk: &RealDisk, name: &str) -> FileVersion {
 }
 
 /// Volume that holds the files of one directory, or of both.
+#[derive(Clone, Copy)]
 pub(super) struct Volume {
     pub(super) dirs: &'static [Dir],
     pub(super) free: u64,
@@ -82,24 +84,24 @@ impl SpaceRemedy {
         volume: &Volume,
         retain_count: usize,
     ) -> Result<(), StorageError> {
-        // A discarded directory may have the only copy of its writes, so obsolete files go first.
-        let obsolete = self.unneeded_files(disk, retain_count)?;
+        let mut candidates = self.unneeded_files(disk, retain_count)?;
         let mut retained = self.unneeded_files(disk, 1)?;
-        retained.retain(|file| !obsolete.contains(file));
+        retained.retain(|file| !candidates.contains(file));
+
         let discarded =
             (volume.dirs.iter()).flat_map(|dir| auto_discarded::list(&disk.path(*dir, "")));
         let mut discarded = Vec::from_iter(discarded);
         discarded.sort();
         discarded.dedup();
+        let expired_count =
+            discarded.partition_point(|(changed_at, _)| auto_discarded::is_expired(*changed_at));
+        let mut discarded = (discarded.into_iter()).map(|(_, dir)| Candidate::Discarded(dir));
 
-        let mut candidates = obsolete;
-        candidates.extend(
-            discarded
-                .into_iter()
-                .map(|(_, dir)| Candidate::Discarded(dir)),
-        );
+        // A recently discarded directory may have the only copy of its writes, so it goes last.
+        candidates.extend(discarded.by_ref().take(expired_count));
         let obsolete_count = candidates.len();
         candidates.extend(retained);
+        candidates.extend(discarded);
 
         let sizes = Vec::from_iter(
             candidates
@@ -114,6 +116,7 @@ impl SpaceRemedy {
         let plan = plan_space(usage, volume.demand, retain_count);
         self.plan.shortage = self.plan.shortage.max(plan.shortage);
         self.plan.is_snapshot_due |= plan.is_snapshot_due;
+        self.plan.is_last_chance |= plan.is_last_chance;
 
         let mut missing = plan.purge_bytes;
         for (candidate, bytes) in candidates.into_iter().zip(sizes) {
@@ -195,6 +198,19 @@ impl Candidate {
             Self::Discarded(dir) => own_bytes(dir),
         }
     }
+}
+
+/// Returns the size of the newest snapshot, and the bytes of the transaction logs that it needs.
+pub(super) fn newest_snapshot_and_log_bytes(disk: &RealDisk) -> Option<(u64, u64)> {
+    let (_, newest) = list_snapshots(disk).ok()?.pop()?;
+    let snapshot = disk.path(Dir::Snap, &newest).metadata().ok()?.len();
+
+    let unneeded = unneeded_files(disk, 1, |_| false).ok()?;
+    let unneeded: HashSet<_> = unneeded.into_iter().map(|(_, name)| name).collect();
+    let names = disk.list(Dir::Log).ok()?.into_iter();
+    let needed = names.filter(|name| name.starts_with("log.") && !unneeded.contains(name));
+    let logs = needed.flat_map(|name| disk.path(Dir::Log, &name).metadata());
+    Some((snapshot, logs.map(|log| log.blocks() * 512).sum()))
 }
 
 /// Measures the snapshots and logs on `volume` that are not among the `candidates`.
