@@ -72,6 +72,11 @@ impl CheckerState {
         self.permitted_losses.zxids_at_risk_from_wipe = Some(safe..self.last_proposed());
     }
 
+    /// Returns true if `zxid` is that of a restored database, which no transaction has.
+    pub(crate) fn is_restore_point(&self, zxid: Zxid) -> bool {
+        self.permitted_losses.resumed_at.contains(&zxid)
+    }
+
     /// Returns true if a legitimate loss has removed the transaction `zxid`, or may be about to.
     pub(crate) fn may_be_lost(&self, zxid: Zxid) -> bool {
         let at_risk = self.permitted_losses.zxids_at_risk_from_wipe.as_ref();

@@ -115,6 +115,8 @@ impl World {
         for id in Vec::from_iter(self.profile.servers()) {
             let process = self.server(id).process.as_ref();
             let committed = process.and_then(|process| process.zk.data_status().committed());
+            // The laggards have the same restored database, so no rollback can lose it.
+            let committed = committed.filter(|zxid| !self.checks.is_restore_point(*zxid));
             let is_clean = self.stop(id).is_some();
             self.restart(id, DOWNTIME_US);
             if id != victim && !snapshot.laggards.contains(&id) {
