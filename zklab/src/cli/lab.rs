@@ -56,7 +56,7 @@ pub struct DownArgs {
     /// `zklab down` without this option deletes it
     #[arg(long)]
     pub keep_data: bool,
-    /// Tear down all labs, including those that have only kept data
+    /// Tear down all running labs
     #[arg(long, conflicts_with = "name")]
     pub all: bool,
     /// Do nothing if the lab is not running, and refuse to stop one whose --owner is another job

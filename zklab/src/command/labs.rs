@@ -29,7 +29,6 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, LabErr
     } else {
         vec![args.name.clone().unwrap_or_else(|| context.lab.clone())]
     };
-    let deletes_kept_data = !args.keep_data && !args.if_up;
 
     for lab in labs {
         let is_running = root.list_running_and_clean_up()?.contains(&lab);
@@ -37,7 +36,7 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, LabErr
             ensemble::not_up(&context.out, &lab, root.kept_data_dirs(&lab).first());
             continue;
         }
-        if !is_running && deletes_kept_data && root.remove_kept_data(&lab)? {
+        if !is_running && !args.keep_data && root.remove_kept_data(&lab)? {
             ensemble::kept_data_deleted(&context.out, &lab);
             continue;
         }
@@ -57,14 +56,6 @@ pub(super) fn down(context: &mut Context, args: DownArgs) -> Result<Exit, LabErr
         connection.wait_for_supervisor_exit();
         if let Some(report) = report {
             ensemble::down(&context.out, &report, args.all);
-        }
-    }
-
-    if args.all && deletes_kept_data {
-        for lab in root.labs_with_kept_data() {
-            if root.remove_kept_data(&lab)? {
-                ensemble::kept_data_deleted(&context.out, &lab);
-            }
         }
     }
     Ok(Exit::Ok)

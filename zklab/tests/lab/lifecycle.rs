@@ -520,6 +520,7 @@ fn down_deletes_the_kept_data_of_the_stopped_labs_that_it_names() {
     let foreign = keep_data(&other_root, "first", "--nodes 1");
 
     assert!(lab.expect(0, "down first --if-up").contains("data kept"));
+    lab.expect(0, "down --all");
     lab.expect(0, "down --all --if-up");
     lab.expect(0, "down --all --keep-data");
     lab.expect(2, "down first --keep-data");
@@ -529,7 +530,7 @@ fn down_deletes_the_kept_data_of_the_stopped_labs_that_it_names() {
     assert!(!first.exists() && second.exists());
     lab.expect(2, "down first");
 
-    assert!(lab.expect(0, "down --all").contains("data deleted"));
+    assert!(lab.expect(0, "down second").contains("data deleted"));
     assert!(!second.exists() && foreign.exists());
     other_root.expect(0, "down first");
 }

@@ -3,16 +3,13 @@
 //! Its lab has no supervisor and no cleanup list, so the data is found by the lab's name. A
 //! directory of `--data DIR` is never found this way.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use zklab_base::error::LabError;
 use zklab_base::id::NodeId;
 
-use super::{
-    RuntimeDir, check_private, data_dir_suffix, is_data_dir_locked, remove_data, user_data_parents,
-};
+use super::{RuntimeDir, check_private, is_data_dir_locked, remove_data, user_data_parents};
 
 impl RuntimeDir {
     /// Returns the directories with data of the lab with this name that no running lab uses.
@@ -36,18 +33,6 @@ impl RuntimeDir {
         Some(if is_on_tmpfs { "tmpfs" } else { "disk" })
     }
 
-    /// Returns the names of the labs under this root directory that have kept data.
-    #[must_use]
-    pub fn labs_with_kept_data(&self) -> BTreeSet<String> {
-        let entries = private_data_parents().flat_map(fs::read_dir).flatten();
-        let dir_names = entries
-            .flatten()
-            .flat_map(|entry| entry.file_name().into_string());
-        let labs = dir_names.filter_map(|dir_name| self.lab_of(&dir_name).map(str::to_owned));
-        labs.filter(|lab| !self.kept_data_dirs(lab).is_empty())
-            .collect()
-    }
-
     /// Deletes the kept data of the lab with this name. Returns false if there is none.
     ///
     /// # Errors
@@ -63,14 +48,6 @@ impl RuntimeDir {
         self.unlock_and_remove_if_empty(lock);
         Ok(!dirs.is_empty())
     }
-
-    /// Returns the lab that a data directory is named after, unless it is under another root.
-    pub(super) fn lab_of<'a>(&self, dir_name: &'a str) -> Option<&'a str> {
-        if self.data_dir_suffix.is_empty() && has_root_suffix(dir_name) {
-            return None;
-        }
-        dir_name.strip_suffix(&self.data_dir_suffix)
-    }
 }
 
 /// Returns the nodes that have a directory in a lab's data directory.
@@ -85,13 +62,5 @@ pub(crate) fn stored_nodes(data_dir: &Path) -> Vec<NodeId> {
 fn private_data_parents() -> impl Iterator<Item = PathBuf> {
     user_data_parents().into_iter().filter(|parent| {
         fs::symlink_metadata(parent).is_ok_and(|found| check_private(parent, &found).is_ok())
-    })
-}
-
-/// Returns true if the name of a data directory ends like a result of [`data_dir_suffix`].
-fn has_root_suffix(dir_name: &str) -> bool {
-    let digits = data_dir_suffix(Path::new("")).len() - "-".len();
-    dir_name.rsplit_once('-').is_some_and(|(_, hash)| {
-        hash.len() == digits && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
     })
 }

@@ -206,17 +206,3 @@ fn root_is_in_the_first_usable_directory() {
     assert_eq!(parent(&"/too-long".repeat(6), &["/tmp"]), "/var/tmp");
     assert_eq!(parent("/tmp", &["/tmp", "/var/tmp"]), "/dev/shm");
 }
-
-#[test]
-fn a_root_owns_only_the_data_directories_of_its_own_labs() {
-    let dir = tempfile::tempdir().unwrap();
-    let default = root(&dir);
-    let [one, other] = ["/one", "/other"].map(|path| RuntimeDir::chosen(path.into()).unwrap());
-    let of_one = format!("job-1{}", one.data_dir_suffix);
-
-    assert_eq!(default.lab_of("job-1"), Some("job-1"));
-    assert_eq!(one.lab_of(&of_one), Some("job-1"));
-    assert_eq!(default.lab_of(&of_one), None);
-    assert_eq!(other.lab_of(&of_one), None);
-    assert_eq!(one.lab_of("job-1"), None);
-}
