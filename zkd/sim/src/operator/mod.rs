@@ -267,13 +267,13 @@ impl World {
             3 | 24..=27 => {
                 (can_lose_one || self.profile.is_standalone).then_some(Task::CopyLiveFiles)
             }
-            4 | 5 => Some(Task::TakeBackup(RestoreMethod::Online)),
+            4 | 5 | 31 => Some(Task::TakeBackup(RestoreMethod::Online)),
             6 => can_lose_one.then_some(Task::Wipe { laggard: None }),
             7..=11 => can_lose_one.then_some(Task::IsolateFollower),
             12..=15 => Some(self.plan_rolling_restart()),
             16 => Some(Task::SendForeignVotes),
             28..=30 => Some(Task::TakeBackup(RestoreMethod::NewEnsemble)),
-            31..=34 => can_lose_one.then_some(Task::Wipe { laggard: None }),
+            32..=34 => can_lose_one.then_some(Task::Wipe { laggard: None }),
             _ => (!is_static).then(|| self.plan_stale_configuration()),
         }
     }
