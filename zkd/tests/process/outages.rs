@@ -141,7 +141,7 @@ impl Site {
         let deadline = Instant::now() + 3 * WAIT_TIMEOUT;
         loop {
             let statuses = self.running.iter().map(|&at| status(&self.nodes[at]));
-            let outages = Vec::from_iter(statuses.filter(|it| it["serves"] != true));
+            let outages = Vec::from_iter(statuses.filter(|status| status["serves"] != true));
             if outages.is_empty() {
                 return;
             }
@@ -166,7 +166,7 @@ impl Site {
         }
     }
 
-    /// Carries out one step of the advice. Returns false if that is impossible or changes nothing.
+    /// Runs one step of the advice. Returns false if that is impossible or changes nothing.
     fn follow(&mut self, step: &str) -> bool {
         if step.starts_with("To keep the restored data") && self.wants_other {
             let all = Vec::from_iter(

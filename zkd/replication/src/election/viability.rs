@@ -137,7 +137,8 @@ impl Election {
         let Some(last) = self.last_of(sid) else {
             return false;
         };
-        let (vote, mine) = (last.notification.vote, self.winning_vote);
+        let vote = last.notification.vote;
+        let mine = self.winning_vote;
         let has_moved_on = last.is_looking()
             && last.arrived_after_decision
             && (vote.leader, vote.election_epoch) != (mine.leader, mine.election_epoch);

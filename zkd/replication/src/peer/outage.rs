@@ -1,4 +1,4 @@
-//! Publishes this server's part in an outage, and carries out `zkd recover`.
+//! Publishes this server's part in an outage, and runs `zkd recover`.
 //!
 //! [`zkd_state::data_state::Outage`] derives the cause, and decides whether the command may act.
 //! Invariant: the command stores nothing. Its effect ends after `initLimit`, with a restart, or

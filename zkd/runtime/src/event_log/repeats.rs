@@ -63,7 +63,8 @@ mod tests {
     #[test]
     fn a_failed_attempt_is_logged_once_a_minute_and_the_successful_one_completely() {
         let attempt = [state(ServerState::Looking), state(ServerState::Following)];
-        let (mut filter, mut logged) = (RepeatFilter::default(), Vec::new());
+        let mut filter = RepeatFilter::default();
+        let mut logged = Vec::new();
         for second in 0..=61 {
             for event in &attempt {
                 filter.pass(event, second * 1_000_000, |_| logged.push(second));

@@ -83,7 +83,8 @@ impl World {
     }
 
     fn recover(&mut self, id: ServerId) -> Option<Zxid> {
-        let (now, now_us) = (self.now_at(id), self.now_us);
+        let now = self.now_at(id);
+        let now_us = self.now_us;
         let server = self.server(id);
         let may_run = !server.paused && server.recovering_until_us <= now_us;
         let process = server.process.as_mut().filter(|_| may_run)?;

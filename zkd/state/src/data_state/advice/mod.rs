@@ -138,7 +138,7 @@ impl Outage {
     }
 
     fn advise_volumes(&self, missing: &MissingWitnesses) -> Option<String> {
-        let mut empty = self.select(|it| it.can_vote() && !it.is_restored);
+        let mut empty = self.select(|member| member.can_vote() && !member.is_restored);
         empty.retain(|sid| missing.blank.contains(sid));
         let servers = ServerNames(&empty);
         (!empty.is_empty()).then(|| format!("Check that the right volume is mounted on {servers}."))
@@ -179,7 +179,7 @@ impl Outage {
 
     /// Returns the last resort for voters that do not vote, if a quorum needs nothing else.
     fn advise_on_abstainers(&self) -> Option<String> {
-        let in_conflict = self.select(|it| it.reason.state() == DataState::Conflict);
+        let in_conflict = self.select(|member| member.reason.state() == DataState::Conflict);
         if let Some(sid) = in_conflict.first() {
             return Some(format!(
                 "To resolve the conflict, run `zkd status` on server {sid}."

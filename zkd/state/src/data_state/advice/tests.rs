@@ -118,7 +118,7 @@ fn recover_is_advised_exactly_where_it_is_accepted() {
         for outage in &outages {
             let advice = outage.advice();
             assert!(!advice.is_empty(), "{states}");
-            let step = advice.iter().position(|it| it.contains("zkd recover"));
+            let step = advice.iter().position(|step| step.contains("zkd recover"));
             match accepting[..] {
                 [] => assert_eq!(step, None, "{states}"),
                 [sid] => {
