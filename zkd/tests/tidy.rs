@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 /// Each crate's directory, and its modules in dependency order. The crates of the protocol are
 /// first. `*` stands for all other modules, which may import each other.
-const CRATES: [(&str, &str); 15] = [
+const CRATES: [(&str, &str); 16] = [
     (
         "zkd/proto",
         "log ids time prng path error event planted password limits jute record sasl watch client golden",
@@ -34,14 +34,15 @@ const CRATES: [(&str, &str); 15] = [
     ("zkd", "command cli main"),
     (
         "zklab/base",
-        "clock rlimit process_stat tcp_table time_text id event error",
+        "clock exit_reason rlimit process_stat tcp_table time_text id event error",
     ),
     ("zklab/net", "links probe relay traffic"),
     ("zklab/check", "history *"),
     ("zklab/bench", "*"),
+    ("zklab/account", "*"),
     (
         "zklab/ensemble",
-        "syscall clock_skew disk node account cluster load observe fault supervisor",
+        "syscall clock_skew disk node cluster load observe fault supervisor",
     ),
     (
         "zklab/scenario",

@@ -5,6 +5,7 @@
 pub mod clock;
 pub mod error;
 pub mod event;
+pub mod exit_reason;
 pub mod id;
 pub mod process_stat;
 pub mod rlimit;

@@ -2,7 +2,6 @@
 //!
 //! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
 
-pub mod account;
 pub mod clock_skew;
 pub mod cluster;
 pub mod disk;
@@ -12,3 +11,5 @@ pub mod node;
 pub mod observe;
 pub mod supervisor;
 pub mod syscall;
+
+pub use zklab_account as account;

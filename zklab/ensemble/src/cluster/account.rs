@@ -11,10 +11,10 @@ use zklab_net::links::dissect::REPORT_DELAY_MAX;
 
 use super::client_waits::RecordedWaits;
 use super::{Ensemble, ServerStart};
-use crate::account::election_recorder::ElectionRecorder;
-use crate::account::state::EnsembleState;
-use crate::account::{Account, AccountBuilder, is_transfer, length_us};
 use crate::node::NodeSpec;
+use zklab_account::election_recorder::ElectionRecorder;
+use zklab_account::state::EnsembleState;
+use zklab_account::{Account, AccountBuilder, is_transfer, length_us};
 
 /// The account so far, and the present state.
 #[derive(Debug)]

@@ -16,8 +16,8 @@ use zklab_net::probe::four_letter;
 
 use super::Ensemble;
 use super::poll::{POLL_INTERVAL_MIN, POLL_INTERVAL_UNSETTLED_MAX, POLL_TIMEOUT};
-use crate::account::is_heal;
-use crate::account::state::{EnsembleState, has_reached};
+use zklab_account::is_heal;
+use zklab_account::state::{EnsembleState, has_reached};
 
 /// Server that has not caught up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,10 +4,10 @@
 //! A server reports its old role until a timeout expires, so its own report is not enough.
 
 use zklab_base::id::{NodeId, VotingRole};
+use zklab_net::links::link::LinkFaults;
 
 use super::Ensemble;
 use super::status::{NodeState, NodeStatus};
-use crate::account::state::separates_servers;
 
 /// Returns the number of voters in the leader's quorum, and adds a note to each server that reports
 /// a role that it cannot fill. `obstacle` returns what separates a learner from the leader.
@@ -55,7 +55,7 @@ pub(super) fn find_obstacle(
     let is_cut = lab.net.links().is_some_and(|emulator| {
         let matrix = emulator.matrix();
         let links = [matrix.link(one, other), matrix.link(other, one)];
-        links.into_iter().any(separates_servers)
+        links.into_iter().any(LinkFaults::separates_servers)
     });
     if is_cut {
         return Some(format!("cut off from the leader {}", leader.id));

@@ -7,9 +7,8 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{ExitStatus, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 
 use nix::fcntl::{FcntlArg, FdFlag, OFlag};
@@ -19,6 +18,7 @@ use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, LabError};
+pub use zklab_base::exit_reason::ExitReason;
 use zklab_base::process_stat::{self, stat_of};
 use zklab_base::rlimit;
 use zklab_net::links::Network;
@@ -90,47 +90,6 @@ impl ProcessHandle {
     #[must_use]
     pub(crate) fn resident_bytes(self) -> u64 {
         process_stat::resident_bytes(self.pid).unwrap_or(0)
-    }
-}
-
-/// Exit code or terminating signal of a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ExitReason {
-    /// The exit code, if the process exited normally.
-    pub code: Option<i32>,
-    /// The signal that terminated the process, if any.
-    pub signal: Option<i32>,
-}
-
-impl ExitReason {
-    /// Returns true if the process chose to exit: it neither died of a signal, which a start script
-    /// reports as a code above 128, nor of a Rust panic.
-    #[must_use]
-    pub fn is_orderly(self) -> bool {
-        const PANIC_EXIT_CODE: i32 = 101;
-        (self.code).is_some_and(|code| code <= 128 && code != PANIC_EXIT_CODE)
-    }
-}
-
-impl From<ExitStatus> for ExitReason {
-    fn from(status: ExitStatus) -> Self {
-        Self {
-            code: status.code(),
-            signal: status.signal(),
-        }
-    }
-}
-
-impl std::fmt::Display for ExitReason {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match (self.code, self.signal) {
-            (Some(code), _) => write!(f, "exit code {code}"),
-            (None, Some(number)) => match Signal::try_from(number) {
-                Ok(signal) => f.write_str(signal.as_str()),
-                Err(_) => write!(f, "signal {number}"),
-            },
-            (None, None) => f.write_str("unknown exit status"),
-        }
     }
 }
 

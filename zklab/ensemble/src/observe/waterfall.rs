@@ -14,8 +14,8 @@ use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 
-pub use crate::account::join_names;
 use crate::load::writers::{AckedWrite, ClientImpact, WriterStats};
+pub use zklab_account::join_names;
 
 /// Durations of the phases of a re-election, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]

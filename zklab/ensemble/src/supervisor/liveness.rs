@@ -10,10 +10,10 @@ use zklab_base::clock::now_us;
 use zklab_base::event::{EventSource, LabEventKind};
 use zklab_base::id::NodeId;
 
-use crate::account::state::{EnsembleState, Obstacle};
 use crate::cluster::Ensemble;
 use crate::cluster::target::Target;
 use crate::observe::warnings::WarningCounter;
+use zklab_account::state::{EnsembleState, Obstacle};
 
 /// Interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);

@@ -90,6 +90,12 @@ impl LinkFaults {
         self.cut || self.jam || self.cut_servers || self.jam_servers
     }
 
+    /// Returns true if the link carries nothing from one server to another.
+    #[must_use]
+    pub fn separates_servers(&self) -> bool {
+        self.is_blocked() || self.loss.max(self.corrupt) >= 1.0
+    }
+
     /// Returns the faults that apply to a packet, depending on whether it is quorum or election
     /// traffic.
     #[must_use]

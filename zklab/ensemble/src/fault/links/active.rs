@@ -19,7 +19,6 @@ use super::change::LinkChange;
 use super::history::{LinkHistory, LinkState};
 use super::partition::{ClientScope, LATER_NODE, LinkEnds, PartitionStyle};
 use super::profile::LinkProfile;
-use crate::account::state::separates_servers;
 
 /// Effect of a fault on one link.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -156,7 +155,7 @@ struct LayerStack {
 fn cut_link_names(matrix: &LinkMatrix) -> Vec<String> {
     let mut names = Vec::new();
     for (from, to) in matrix.pairs() {
-        if from.max(to) < FIRST_NON_NODE_ENDPOINT && separates_servers(matrix.link(from, to)) {
+        if from.max(to) < FIRST_NON_NODE_ENDPOINT && matrix.link(from, to).separates_servers() {
             names.push(format!(
                 "{}>{}",
                 NodeId::from_index(from),

@@ -7,8 +7,8 @@ use zklab_base::event::LabEvent;
 use zklab_base::event::owner::{OwnerChange, OwnerChangeCause, ZnodeOwner};
 
 use super::{Takeover, TakeoverOutcome};
-use crate::account::{Account, IncidentStep, OwnerGap, length_us};
 use crate::observe::ownership::{changes_by_path, gaps};
+use zklab_account::{Account, IncidentStep, OwnerGap, length_us};
 
 /// Adds the owners' gaps from `from_us` on: each takeover to its fault, and any other gap after an
 /// application's exit to that exit.

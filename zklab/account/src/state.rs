@@ -11,22 +11,27 @@ use zklab_base::event::{
     DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
 };
 use zklab_base::id::{NodeId, VotingRole};
-use zklab_net::links::link::LinkFaults;
 
 /// Takes the place of a fault's id for a pause that the lab did not inject.
 const FOREIGN_SIGNAL: &str = "";
 
 /// What keeps a server away from the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
+    /// The server has no process, or one that is stopping and has left its role.
     Down,
+    /// The server's process is suspended.
     Paused,
-    CutOff { leader: NodeId },
+    /// A link between the server and the leader carries nothing.
+    CutOff {
+        /// The leader.
+        leader: NodeId,
+    },
 }
 
 impl Obstacle {
     /// Returns true if a fault of this kind, on these nodes and links, can keep `node` away like this.
-    pub(crate) fn may_be_caused_by(
+    pub fn may_be_caused_by(
         self,
         node: NodeId,
         kind: FaultKind,
@@ -86,7 +91,7 @@ struct ServerState {
 
 /// State machine that follows the members, the leader and the links of a lab.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct EnsembleState {
+pub struct EnsembleState {
     servers: BTreeMap<NodeId, ServerState>,
     /// The directed links that carry nothing.
     cut_links: BTreeSet<(NodeId, NodeId)>,
@@ -103,13 +108,8 @@ pub(crate) struct EnsembleState {
     is_forming: bool,
 }
 
-/// Returns true if a link carries nothing from one server to another.
-pub(crate) fn separates_servers(link: &LinkFaults) -> bool {
-    link.is_blocked() || link.loss.max(link.corrupt) >= 1.0
-}
-
 /// Parses the name of a link between two servers, such as `n1>n2`.
-pub(super) fn parse_link(name: &str) -> Option<(NodeId, NodeId)> {
+pub(crate) fn parse_link(name: &str) -> Option<(NodeId, NodeId)> {
     let (from, to) = name.split_once('>')?;
     Some((from.parse().ok()?, to.parse().ok()?))
 }
@@ -120,7 +120,7 @@ pub fn server_links(fault: &FaultDetails) -> impl Iterator<Item = (NodeId, NodeI
 }
 
 /// Returns true if a server that serves in `epoch` and has applied `zxid` has reached `goal`.
-pub(crate) fn has_reached(goal: HexZxid, epoch: i64, zxid: Option<HexZxid>) -> bool {
+pub fn has_reached(goal: HexZxid, epoch: i64, zxid: Option<HexZxid>) -> bool {
     // Apache ZooKeeper's followers report a zxid of their epoch only after its first write.
     let start_of_epoch = HexZxid(Zxid::new(Epoch(epoch), 0).0);
     zxid.max(Some(start_of_epoch)) >= Some(goal)
@@ -128,7 +128,7 @@ pub(crate) fn has_reached(goal: HexZxid, epoch: i64, zxid: Option<HexZxid>) -> b
 
 impl EnsembleState {
     /// Applies an event. Returns false if the event cannot have changed the state.
-    pub(crate) fn observe(&mut self, event: &LabEvent) -> bool {
+    pub fn observe(&mut self, event: &LabEvent) -> bool {
         match &event.kind {
             LabEventKind::LabStarted {
                 voters, observers, ..
@@ -319,7 +319,7 @@ impl EnsembleState {
     }
 
     /// Returns the servers that have not been removed.
-    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+    pub fn nodes(&self) -> Vec<NodeId> {
         let members = self.servers.iter();
         let members = members.filter(|(_, server)| server.membership != Membership::Removed);
         members.map(|(node, _)| *node).collect()
@@ -330,17 +330,18 @@ impl EnsembleState {
         servers.filter(|(_, server)| server.membership == Membership::Voter)
     }
 
-    pub(crate) fn quorum_size(&self) -> usize {
+    /// Returns the number of voters in a quorum.
+    pub fn quorum_size(&self) -> usize {
         self.voters().count() / 2 + 1
     }
 
     /// Returns the newest epoch in which a server has served.
-    pub(crate) fn epoch(&self) -> Option<i64> {
+    pub fn epoch(&self) -> Option<i64> {
         self.epoch
     }
 
     /// Returns the leader of the newest epoch, whether it still serves or not.
-    pub(crate) fn leader(&self) -> Option<NodeId> {
+    pub fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
@@ -349,41 +350,41 @@ impl EnsembleState {
     }
 
     /// Returns true if the server has a process that no fault has ended.
-    pub(crate) fn is_running(&self, node: NodeId) -> bool {
+    pub fn is_running(&self, node: NodeId) -> bool {
         self.servers
             .get(&node)
             .is_some_and(|server| server.is_running)
     }
 
     /// Returns true if the lab has told the server's process to stop.
-    pub(crate) fn is_stopping(&self, node: NodeId) -> bool {
+    pub fn is_stopping(&self, node: NodeId) -> bool {
         (self.servers.get(&node)).is_some_and(|server| server.is_stopping)
     }
 
-    pub(super) fn is_removed(&self, node: NodeId) -> bool {
+    pub(crate) fn is_removed(&self, node: NodeId) -> bool {
         let server = self.servers.get(&node);
         server.is_some_and(|server| server.membership == Membership::Removed)
     }
 
     /// Returns true if the server reports that it serves in any epoch.
-    pub(super) fn claims_to_serve(&self, node: NodeId) -> bool {
+    pub(crate) fn claims_to_serve(&self, node: NodeId) -> bool {
         let server = self.servers.get(&node);
         server.is_some_and(|server| server.serving_epoch.is_some())
     }
 
     /// Returns true if the last epoch that the server has left is not the newest one.
-    pub(super) fn has_left_earlier_epoch(&self, node: NodeId) -> bool {
+    pub(crate) fn has_left_earlier_epoch(&self, node: NodeId) -> bool {
         (self.servers.get(&node)).is_some_and(|server| server.left_epoch < self.epoch)
     }
 
     /// Returns true if the server reports that it serves in the newest epoch.
-    pub(crate) fn is_serving(&self, node: NodeId) -> bool {
+    pub fn is_serving(&self, node: NodeId) -> bool {
         let server = self.servers.get(&node);
         self.epoch.is_some() && server.is_some_and(|server| server.serving_epoch == self.epoch)
     }
 
     /// Returns what keeps a server away from the leader of the newest epoch, if anything does.
-    pub(crate) fn obstacle(&self, node: NodeId) -> Option<Obstacle> {
+    pub fn obstacle(&self, node: NodeId) -> Option<Obstacle> {
         let Some(server) = self.servers.get(&node).filter(|server| server.is_running) else {
             return Some(Obstacle::Down);
         };
@@ -403,7 +404,7 @@ impl EnsembleState {
     }
 
     /// Returns true if a leader serves, and has a running, connected quorum.
-    pub(crate) fn has_quorum(&self) -> bool {
+    pub fn has_quorum(&self) -> bool {
         let members = self.quorum_members();
         self.epoch.is_some()
             && members.len() >= self.quorum_size()
@@ -423,18 +424,19 @@ impl EnsembleState {
         members.map(|(node, _)| node).collect()
     }
 
-    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
+    /// Returns true if the server counts toward a quorum.
+    pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters().any(|(voter, _)| voter == node)
     }
 
     /// Returns true if a signal that the lab did not send has suspended the server.
-    pub(crate) fn is_suspended(&self, node: NodeId) -> bool {
+    pub fn is_suspended(&self, node: NodeId) -> bool {
         let server = self.servers.get(&node);
         server.is_some_and(|server| server.pauses.contains(FOREIGN_SIGNAL))
     }
 
     /// Returns true if the server's process reports its own events, as zkd does.
-    pub(crate) fn has_feed(&self, node: NodeId) -> bool {
+    pub fn has_feed(&self, node: NodeId) -> bool {
         (self.servers.get(&node)).is_some_and(|server| server.has_feed)
     }
 }

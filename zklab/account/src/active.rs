@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use zklab_base::event::{FaultDetails, FaultKind};
 use zklab_base::id::NodeId;
 
-use super::state::{EnsembleState, Obstacle};
+use crate::state::{EnsembleState, Obstacle};
 
 /// Name of an [`ActiveStep`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ActiveId {
+pub(crate) enum ActiveId {
     Fault(String),
     Signal(NodeId),
     Exit(NodeId),
@@ -20,17 +20,17 @@ pub(super) enum ActiveId {
 
 /// A step whose effect on servers has not ended.
 #[derive(Clone, Debug)]
-pub(super) struct ActiveStep {
-    pub(super) step: usize,
-    pub(super) kind: FaultKind,
+pub(crate) struct ActiveStep {
+    pub(crate) step: usize,
+    pub(crate) kind: FaultKind,
     nodes: Vec<NodeId>,
-    pub(super) links: Vec<String>,
+    pub(crate) links: Vec<String>,
     /// When the effect began, or was last switched on.
-    pub(super) from_us: u64,
+    pub(crate) from_us: u64,
 }
 
 impl ActiveStep {
-    pub(super) fn of_fault(fault: &FaultDetails, step: usize, from_us: u64) -> Self {
+    pub(crate) fn of_fault(fault: &FaultDetails, step: usize, from_us: u64) -> Self {
         Self {
             step,
             kind: fault.what,
@@ -40,7 +40,7 @@ impl ActiveStep {
         }
     }
 
-    pub(super) fn on_node(kind: FaultKind, node: NodeId, step: usize, from_us: u64) -> Self {
+    pub(crate) fn on_node(kind: FaultKind, node: NodeId, step: usize, from_us: u64) -> Self {
         Self {
             step,
             kind,
@@ -53,36 +53,36 @@ impl ActiveStep {
 
 /// All active steps.
 #[derive(Debug, Default)]
-pub(super) struct ActiveSteps(BTreeMap<ActiveId, ActiveStep>);
+pub(crate) struct ActiveSteps(BTreeMap<ActiveId, ActiveStep>);
 
 impl ActiveSteps {
-    pub(super) fn insert(&mut self, id: ActiveId, active: ActiveStep) {
+    pub(crate) fn insert(&mut self, id: ActiveId, active: ActiveStep) {
         self.0.insert(id, active);
     }
 
-    pub(super) fn get(&mut self, id: &ActiveId) -> Option<&mut ActiveStep> {
+    pub(crate) fn get(&mut self, id: &ActiveId) -> Option<&mut ActiveStep> {
         self.0.get_mut(id)
     }
 
     /// Ends an effect, and returns its step if it was active.
-    pub(super) fn end(&mut self, id: &ActiveId) -> Option<usize> {
+    pub(crate) fn end(&mut self, id: &ActiveId) -> Option<usize> {
         Some(self.0.remove(id)?.step)
     }
 
     /// Returns since when some step has been active, if one is.
-    pub(super) fn since_us(&self) -> Option<u64> {
+    pub(crate) fn since_us(&self) -> Option<u64> {
         self.0.values().map(|active| active.from_us).min()
     }
 
     /// Returns the fault or the removal that ends the node's process.
-    pub(super) fn ending(&self, node: NodeId) -> Option<&ActiveStep> {
+    pub(crate) fn ending(&self, node: NodeId) -> Option<&ActiveStep> {
         let faults = (self.0.iter()).filter(|(id, _)| !matches!(id, ActiveId::Exit(_)));
         let mut faults = faults.map(|(_, active)| active);
         faults.find(|active| active.kind.ends_processes() && active.nodes.contains(&node))
     }
 
     /// Returns the step that keeps a server away from the leader.
-    pub(super) fn of_obstacle(&self, node: NodeId, obstacle: Obstacle) -> Option<&ActiveStep> {
+    pub(crate) fn of_obstacle(&self, node: NodeId, obstacle: Obstacle) -> Option<&ActiveStep> {
         let matching = (self.0.values()).filter(|active| {
             obstacle.may_be_caused_by(node, active.kind, &active.nodes, &active.links)
         });
@@ -91,7 +91,7 @@ impl ActiveSteps {
     }
 
     /// Returns the latest of the steps that keep a voter away from the leader.
-    pub(super) fn of_absent_voters(&self, state: &EnsembleState) -> Option<&ActiveStep> {
+    pub(crate) fn of_absent_voters(&self, state: &EnsembleState) -> Option<&ActiveStep> {
         let voters = state.nodes().into_iter();
         let voters = voters.filter(|node| state.is_voter(*node));
         let steps = voters.filter_map(|node| self.of_obstacle(node, state.obstacle(node)?));

@@ -6,9 +6,9 @@ use zkd_proto::ids::{Epoch, Zxid};
 use zklab_base::event::{HexZxid, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 
-use super::election_recorder::ElectionRecorder;
-use super::state::EnsembleState;
-use super::{Election, LostHistory};
+use crate::election_recorder::ElectionRecorder;
+use crate::state::EnsembleState;
+use crate::{Election, LostHistory};
 
 /// The reasons with which a leader of zkd steps down in favor of another server.
 const TRANSFER_REASONS: [&str; 2] = [
@@ -17,14 +17,14 @@ const TRANSFER_REASONS: [&str; 2] = [
 ];
 
 /// Returns true if the event shows that a leader has transferred its leadership.
-pub(crate) fn is_transfer(kind: &LabEventKind) -> bool {
+pub fn is_transfer(kind: &LabEventKind) -> bool {
     matches!(kind, LabEventKind::SteppedDown { role: Role::Leader, why }
         if TRANSFER_REASONS.contains(&why.as_str()))
 }
 
 /// What the events show about the elections, apart from their votes.
 #[derive(Debug, Default)]
-pub(super) struct ElectionFacts {
+pub(crate) struct ElectionFacts {
     /// When each leader was first seen to serve, with its epoch.
     leaders: Vec<(u64, i64, NodeId)>,
     /// The newest commit of each epoch since the last election.
@@ -35,7 +35,7 @@ pub(super) struct ElectionFacts {
 
 impl ElectionFacts {
     /// Processes an event that `state` has already applied.
-    pub(super) fn observe(&mut self, event: &LabEvent, state: &EnsembleState) {
+    pub(crate) fn observe(&mut self, event: &LabEvent, state: &EnsembleState) {
         if let Some((epoch, leader)) = state.epoch().zip(state.leader()) {
             let last = self.leaders.last();
             if last.is_none_or(|(_, known, node)| (*known, *node) != (epoch, leader)) {
@@ -69,7 +69,7 @@ impl ElectionFacts {
 
     /// Returns the election that has replaced the epoch `from`. Until [`Self::explain`] has
     /// compared it with the votes, `lost_history` holds the last commit.
-    pub(super) fn on_new_epoch(&mut self, at_us: u64, from: i64, epoch: i64) -> Election {
+    pub(crate) fn on_new_epoch(&mut self, at_us: u64, from: i64, epoch: i64) -> Election {
         let mut earlier = std::mem::take(&mut self.commits);
         if epoch > from {
             self.commits = earlier.split_off(&epoch);
@@ -91,7 +91,7 @@ impl ElectionFacts {
     }
 
     /// Fills in what was observed of an election only after its epoch.
-    pub(super) fn explain(&self, election: &mut Election, recorder: &ElectionRecorder) {
+    pub(crate) fn explain(&self, election: &mut Election, recorder: &ElectionRecorder) {
         let record = recorder.record_near(election.at_us, election.epoch);
         let leader = record.map(|record| record.leader);
         election.leader = leader.or_else(|| self.served_leader(election));
@@ -116,7 +116,7 @@ impl ElectionFacts {
     }
 
     /// Returns the last leader that was seen to serve in another epoch.
-    pub(super) fn leader_before(&self, epoch: i64) -> Option<NodeId> {
+    pub(crate) fn leader_before(&self, epoch: i64) -> Option<NodeId> {
         let previous = self.leaders.iter().rfind(|(_, known, _)| *known != epoch);
         previous.map(|(.., leader)| *leader)
     }

@@ -1,12 +1,12 @@
 //! Stores the steps of an account with their outages, and groups them into incidents. Other modules
 //! refer to a step by its index.
 
-use super::{Incident, IncidentStep, Outage};
+use crate::{Incident, IncidentStep, Outage};
 
 /// The steps so far, in time order.
 #[derive(Debug, Default)]
-pub(super) struct StepList {
-    pub(super) steps: Vec<IncidentStep>,
+pub(crate) struct StepList {
+    pub(crate) steps: Vec<IncidentStep>,
     /// For each incident, its first step and its end.
     incidents: Vec<(usize, Option<u64>)>,
     /// The step and the position of each outage, in time order.
@@ -15,7 +15,7 @@ pub(super) struct StepList {
 
 impl StepList {
     /// Adds a step, which opens an incident if none is open. Returns the step's index.
-    pub(super) fn add(&mut self, at_us: u64, what: String) -> usize {
+    pub(crate) fn add(&mut self, at_us: u64, what: String) -> usize {
         let index = self.steps.len();
         if self.last_open().is_none() {
             self.incidents.push((index, None));
@@ -30,13 +30,13 @@ impl StepList {
     }
 
     /// Returns the last step, unless its incident has ended.
-    pub(super) fn last_open(&self) -> Option<usize> {
+    pub(crate) fn last_open(&self) -> Option<usize> {
         let (_, end_us) = self.incidents.last()?;
         end_us.is_none().then(|| self.steps.len() - 1)
     }
 
     /// Ends the open incident at `end_us`, or at its last step if that is later.
-    pub(super) fn end_incident(&mut self, end_us: Option<u64>) {
+    pub(crate) fn end_incident(&mut self, end_us: Option<u64>) {
         if let Some(step) = self.last_open()
             && let Some((_, incident_end_us)) = self.incidents.last_mut()
         {
@@ -44,27 +44,27 @@ impl StepList {
         }
     }
 
-    pub(super) fn add_outage(&mut self, step: usize, outage: Outage) {
+    pub(crate) fn add_outage(&mut self, step: usize, outage: Outage) {
         let outages = &mut self.steps[step].outages;
         self.outages.push((step, outages.len()));
         outages.push(outage);
     }
 
-    pub(super) fn last_outage(&self) -> Option<&Outage> {
+    pub(crate) fn last_outage(&self) -> Option<&Outage> {
         let (step, index) = self.outages.last()?;
         Some(&self.steps[*step].outages[*index])
     }
 
-    pub(super) fn open_outage(&mut self) -> Option<&mut Outage> {
+    pub(crate) fn open_outage(&mut self) -> Option<&mut Outage> {
         let (step, index) = self.outages.last()?;
         Some(&mut self.steps[*step].outages[*index]).filter(|outage| outage.to_us.is_none())
     }
 
-    pub(super) fn step_of_last_outage(&self) -> Option<usize> {
+    pub(crate) fn step_of_last_outage(&self) -> Option<usize> {
         self.outages.last().map(|(step, _)| *step)
     }
 
-    pub(super) fn step_of_open_outage(&self) -> Option<usize> {
+    pub(crate) fn step_of_open_outage(&self) -> Option<usize> {
         self.step_of_last_outage().filter(|_| {
             self.last_outage()
                 .is_some_and(|outage| outage.to_us.is_none())
@@ -73,7 +73,7 @@ impl StepList {
 
     /// Moves the start of the open outage back. If the previous outage had not ended by then, its
     /// heal has restored no contact, so that outage and its incident continue instead.
-    pub(super) fn back_date_open_outage(&mut self, from_us: u64) {
+    pub(crate) fn back_date_open_outage(&mut self, from_us: u64) {
         let previous = self.outages.iter().rev().nth(1).copied();
         let previous = previous
             .filter(|(step, index)| self.steps[*step].outages[*index].to_us > Some(from_us));
@@ -99,7 +99,7 @@ impl StepList {
 
     /// Returns the incidents that had not ended before `from_us`. `complete` adds what a step still
     /// lacks, given its index.
-    pub(super) fn incidents_since(
+    pub(crate) fn incidents_since(
         &self,
         from_us: u64,
         complete: impl Fn(usize, &mut IncidentStep),

@@ -7,18 +7,18 @@ use std::ops::Range;
 
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{ClientWait, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
+use zklab_base::exit_reason::ExitReason;
 use zklab_base::id::NodeId;
 
-use super::active::{ActiveId, ActiveStep, ActiveSteps};
-use super::catch_ups::CatchUpTracker;
-use super::election_recorder::ElectionRecorder;
-use super::elections::{ElectionFacts, is_transfer};
-use super::joins::JoinTracker;
-use super::state::{EnsembleState, parse_link};
-use super::steps::StepList;
-use super::waits::WaitLog;
-use super::{Account, Election, Outage, QuotedWarning, are_simultaneous, length_us};
-use crate::node::process::ExitReason;
+use crate::active::{ActiveId, ActiveStep, ActiveSteps};
+use crate::catch_ups::CatchUpTracker;
+use crate::election_recorder::ElectionRecorder;
+use crate::elections::{ElectionFacts, is_transfer};
+use crate::joins::JoinTracker;
+use crate::state::{EnsembleState, parse_link};
+use crate::steps::StepList;
+use crate::waits::WaitLog;
+use crate::{Account, Election, Outage, QuotedWarning, are_simultaneous, length_us};
 
 const UNRECORDED_NOTE: &str = "the clients' waits and the state of the links were not recorded, so \
                                times around a partition may be inexact";
@@ -68,7 +68,7 @@ pub struct AccountBuilder {
 
 impl AccountBuilder {
     /// Creates a builder whose election records know the lab's members from the start.
-    pub(crate) fn with_recorder(recorder: ElectionRecorder) -> Self {
+    pub fn with_recorder(recorder: ElectionRecorder) -> Self {
         Self {
             recorder,
             ..Self::default()
@@ -88,7 +88,7 @@ impl AccountBuilder {
     }
 
     /// Returns the records of the elections so far.
-    pub(crate) fn election_records(&self) -> &[ElectionRecord] {
+    pub fn election_records(&self) -> &[ElectionRecord] {
         self.recorder.records()
     }
 
@@ -103,7 +103,7 @@ impl AccountBuilder {
     }
 
     /// Returns true if a server has been started or healed, and has not caught up yet.
-    pub(crate) fn is_catching_up(&self, node: NodeId) -> bool {
+    pub fn is_catching_up(&self, node: NodeId) -> bool {
         self.catch_ups.pending_step(node).is_some()
     }
 
@@ -287,7 +287,7 @@ impl AccountBuilder {
         record.healed_us = Some(t_us).filter(|us| *us > record.at_us);
         self.on_heal(t_us);
 
-        if super::may_delay_replication(fault) {
+        if crate::may_delay_replication(fault) {
             let delayed = self.nodes_delayed_by(&fault.nodes, &fault.links);
             self.catch_ups.on_heal(t_us, &delayed, step);
         }
@@ -611,7 +611,7 @@ impl AccountBuilder {
     }
 
     /// Sets the write pause that has not ended, as far as it has been observed.
-    pub(crate) fn set_open_write_pause(&mut self, pause: Option<Range<u64>>) {
+    pub fn set_open_write_pause(&mut self, pause: Option<Range<u64>>) {
         self.open_pause_us = pause;
     }
 

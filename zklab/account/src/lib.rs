@@ -18,6 +18,8 @@
 //!
 //! The account blames nothing. An outage belongs to a step only if that step's own event removed the
 //! quorum. An election goes with its outage, and a catch-up with its start, heal or outage.
+//!
+//! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
 
 mod active;
 mod builder;
@@ -27,7 +29,7 @@ pub mod election_recorder;
 mod elections;
 pub mod fault_periods;
 mod joins;
-pub(crate) mod state;
+pub mod state;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -44,7 +46,7 @@ use zklab_base::event::{ClientWait, FaultDetails, FaultKind, HexZxid, LabEvent, 
 use zklab_base::id::NodeId;
 
 pub use self::builder::AccountBuilder;
-pub(crate) use self::elections::is_transfer;
+pub use self::elections::is_transfer;
 pub use self::joins::{JoinAttempt, JoinOutcome};
 pub use self::state::server_links;
 pub use self::text::{describe_catch_ups, format_size, join_names};
@@ -278,7 +280,7 @@ pub fn are_simultaneous(one_us: u64, other_us: u64) -> bool {
 
 /// Returns true for the events after which the lab records the leader's zxid, and when each server
 /// reaches it.
-pub(crate) fn is_heal(event: &LabEvent) -> bool {
+pub fn is_heal(event: &LabEvent) -> bool {
     match &event.kind {
         LabEventKind::FaultOff(fault) => may_delay_replication(fault),
         LabEventKind::LinksCut { .. } | LabEventKind::NodeContinued => true,

@@ -9,8 +9,8 @@ use zkd_proto::prng::Prng;
 use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome};
 
-use super::write_pause::WriteWaits;
-use super::*;
+use crate::write_pause::WriteWaits;
+use crate::*;
 
 /// The events of a lab whose first leader is its last node. Times are in milliseconds.
 struct RecordedLab {

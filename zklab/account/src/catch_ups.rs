@@ -10,8 +10,8 @@ use zklab_base::event::election::{CatchUp, ElectionRecord, count_between};
 use zklab_base::event::{HexZxid, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 
-use super::state::{EnsembleState, Obstacle, has_reached};
-use super::{CatchUpCause, IncidentStep, NodeCatchUp, is_heal};
+use crate::state::{EnsembleState, Obstacle, has_reached};
+use crate::{CatchUpCause, IncidentStep, NodeCatchUp, is_heal};
 
 /// Catch-up that has not ended.
 #[derive(Debug)]
@@ -44,17 +44,17 @@ struct NodeProgress {
 
 /// The catch-ups of all servers. Those that have ended are stored in their steps.
 #[derive(Debug, Default)]
-pub(super) struct CatchUpTracker {
+pub(crate) struct CatchUpTracker {
     nodes: BTreeMap<NodeId, NodeProgress>,
     /// The servers whose removal has begun. Such a server may follow the leader for a moment.
     leaving: BTreeSet<NodeId>,
     /// When a server last caught up.
-    pub(super) last_end_us: Option<u64>,
+    pub(crate) last_end_us: Option<u64>,
 }
 
 impl CatchUpTracker {
     /// Records zxids, synchronizations and removals. Returns true if the event is one of these.
-    pub(super) fn observe(
+    pub(crate) fn observe(
         &mut self,
         event: &LabEvent,
         records: &[ElectionRecord],
@@ -92,7 +92,7 @@ impl CatchUpTracker {
         }
     }
 
-    pub(super) fn on_start(&mut self, node: NodeId, step: usize) {
+    pub(crate) fn on_start(&mut self, node: NodeId, step: usize) {
         let progress = self.node(node);
         progress.next = Some((CatchUpCause::Start, Some(step)));
         progress.position = None;
@@ -100,7 +100,7 @@ impl CatchUpTracker {
     }
 
     /// Handles the heal of a fault that has affected `nodes`.
-    pub(super) fn on_heal(&mut self, t_us: u64, nodes: &[NodeId], step: usize) {
+    pub(crate) fn on_heal(&mut self, t_us: u64, nodes: &[NodeId], step: usize) {
         for node in nodes {
             let progress = self.node(*node);
             match &mut progress.pending {
@@ -110,7 +110,7 @@ impl CatchUpTracker {
         }
     }
 
-    pub(super) fn on_dropout(&mut self, node: NodeId, step: usize) {
+    pub(crate) fn on_dropout(&mut self, node: NodeId, step: usize) {
         let progress = self.node(node);
         progress.sync = None;
         match &mut progress.pending {
@@ -120,7 +120,7 @@ impl CatchUpTracker {
     }
 
     /// Handles the end of an outage, after which every server has to catch up.
-    pub(super) fn on_quorum(&mut self, step: Option<usize>) {
+    pub(crate) fn on_quorum(&mut self, step: Option<usize>) {
         for progress in self.nodes.values_mut() {
             progress.next = Some((CatchUpCause::Quorum, step));
         }
@@ -128,7 +128,7 @@ impl CatchUpTracker {
 
     /// Begins, interrupts and completes catch-ups according to the state. `step_of` returns the
     /// step that causes an obstacle, and `step` is the last step.
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         event: &LabEvent,
         state: &EnsembleState,
@@ -182,21 +182,21 @@ impl CatchUpTracker {
     }
 
     /// Returns the step of a server's catch-up, unless that has ended.
-    pub(super) fn pending_step(&self, node: NodeId) -> Option<usize> {
+    pub(crate) fn pending_step(&self, node: NodeId) -> Option<usize> {
         Some(self.nodes.get(&node)?.pending.as_ref()?.step)
     }
 
-    pub(super) fn has_pending(&self) -> bool {
+    pub(crate) fn has_pending(&self) -> bool {
         self.nodes.values().any(|node| node.pending.is_some())
     }
 
     /// Returns true if a server is down, paused or cut off.
-    pub(super) fn has_absent_nodes(&self) -> bool {
+    pub(crate) fn has_absent_nodes(&self) -> bool {
         self.nodes.values().any(|node| node.away_step.is_some())
     }
 
     /// Returns the catch-ups of a step that have not ended.
-    pub(super) fn pending_of_step(&self, step: usize) -> impl Iterator<Item = NodeCatchUp> {
+    pub(crate) fn pending_of_step(&self, step: usize) -> impl Iterator<Item = NodeCatchUp> {
         self.nodes.values().filter_map(move |progress| {
             let pending = progress.pending.as_ref()?;
             (pending.step == step).then(|| with_sync(pending.record.clone(), progress.sync))

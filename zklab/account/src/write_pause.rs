@@ -78,13 +78,13 @@ impl WriteWaits {
     }
 
     /// Records that a client waits from `at_us` on, unless it already does.
-    pub(crate) fn begin_wait(&mut self, client: u32, at_us: u64) {
+    pub fn begin_wait(&mut self, client: u32, at_us: u64) {
         let client = self.clients.entry(client).or_default();
         client.since_us.get_or_insert(at_us);
     }
 
     /// Records that a client no longer waits.
-    pub(crate) fn end_wait(&mut self, client: u32, at_us: u64) {
+    pub fn end_wait(&mut self, client: u32, at_us: u64) {
         let client = self.clients.get_mut(&client);
         if let Some(since_us) = client.and_then(|client| client.since_us.take()) {
             self.add_wait(since_us..at_us);
@@ -126,25 +126,25 @@ impl WriteWaits {
     }
 
     /// Returns the pause that has not ended at `now_us`, if there is one.
-    pub(crate) fn open_pause(&self, now_us: u64) -> Option<Range<u64>> {
+    pub fn open_pause(&self, now_us: u64) -> Option<Range<u64>> {
         let mut pauses = self.pauses_within(&(self.taken_until_us..now_us));
         pauses.pop_if(|pause| pause.end == now_us)
     }
 
     /// Returns the longest pause up to the last acknowledgement before `until_us`, and forgets
     /// everything up to that acknowledgement.
-    pub(crate) fn take_longest_before(&mut self, until_us: u64) -> Option<Range<u64>> {
+    pub fn take_longest_before(&mut self, until_us: u64) -> Option<Range<u64>> {
         let earlier_us = self.acks_us.iter().copied().filter(|us| *us < until_us);
         self.take_longest_until(earlier_us.max()?)
     }
 
     /// Returns the longest pause up to `until_us`, and forgets everything up to then.
-    pub(crate) fn take_longest_until(&mut self, until_us: u64) -> Option<Range<u64>> {
+    pub fn take_longest_until(&mut self, until_us: u64) -> Option<Range<u64>> {
         let pauses = self.pauses_within(&(self.taken_until_us..until_us));
 
         self.taken_until_us = self.taken_until_us.max(until_us);
         self.acks_us.retain(|us| *us > until_us);
         self.waits.retain(|wait| wait.end > until_us);
-        pauses.into_iter().max_by_key(super::length_us)
+        pauses.into_iter().max_by_key(crate::length_us)
     }
 }

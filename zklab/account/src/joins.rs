@@ -11,8 +11,8 @@ use zkd_proto::event::SyncMode;
 use zklab_base::event::{DeliveryStatus, EventSource, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 
-use super::IncidentStep;
-use super::state::{EnsembleState, Obstacle};
+use crate::IncidentStep;
+use crate::state::{EnsembleState, Obstacle};
 
 /// One attempt of a learner to join its leader.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -64,12 +64,12 @@ struct OpenAttempt {
 
 /// The open attempt of each learner.
 #[derive(Debug, Default)]
-pub(super) struct JoinTracker(BTreeMap<NodeId, OpenAttempt>);
+pub(crate) struct JoinTracker(BTreeMap<NodeId, OpenAttempt>);
 
 impl JoinTracker {
     /// Processes an event that `state` has already applied. `step` is the step under which a new
     /// attempt of the event's server is listed.
-    pub(super) fn observe(
+    pub(crate) fn observe(
         &mut self,
         event: &LabEvent,
         state: &EnsembleState,

@@ -6,11 +6,11 @@ use std::ops::Range;
 use zklab_base::event::ClientWait;
 use zklab_base::id::NodeId;
 
-use super::length_us;
+use crate::length_us;
 
 /// The waits and the write pauses that have ended.
 #[derive(Debug, Default)]
-pub(super) struct WaitLog {
+pub(crate) struct WaitLog {
     /// The ends of the waits by their starts. A wait whose session returns is reported a second time.
     ends_us: BTreeMap<(u64, NodeId), u64>,
     /// The write pauses that are longer than all later ones.
@@ -18,13 +18,13 @@ pub(super) struct WaitLog {
 }
 
 impl WaitLog {
-    pub(super) fn add_wait(&mut self, wait: ClientWait) {
+    pub(crate) fn add_wait(&mut self, wait: ClientWait) {
         let end_us = self.ends_us.entry((wait.from_us, wait.node)).or_default();
         *end_us = wait.to_us.max(*end_us);
     }
 
     /// Adds a write pause, at any time after its end.
-    pub(super) fn add_write_pause(&mut self, pause: Range<u64>) {
+    pub(crate) fn add_write_pause(&mut self, pause: Range<u64>) {
         let hides = |first: &Range<u64>, second: &Range<u64>| {
             first.end >= second.end && length_us(first) >= length_us(second)
         };
@@ -35,7 +35,7 @@ impl WaitLog {
     }
 
     /// Returns the waits that had not ended before `from_us`.
-    pub(super) fn waits_since(&self, from_us: u64) -> impl Iterator<Item = ClientWait> {
+    pub(crate) fn waits_since(&self, from_us: u64) -> impl Iterator<Item = ClientWait> {
         let recent = (self.ends_us.iter()).filter(move |(_, to_us)| **to_us >= from_us);
         recent.map(|(&(from_us, node), &to_us)| ClientWait {
             node,
@@ -45,14 +45,14 @@ impl WaitLog {
     }
 
     /// Returns the longest write pause that had not ended before `from_us`.
-    pub(super) fn longest_write_pause_since(&self, from_us: u64) -> Option<Range<u64>> {
+    pub(crate) fn longest_write_pause_since(&self, from_us: u64) -> Option<Range<u64>> {
         let recent = self.pauses_us.iter().filter(|pause| pause.end >= from_us);
         recent.cloned().max_by_key(length_us)
     }
 }
 
 /// Returns each server's longest wait in each group of waits. `group_of` maps a wait to its group.
-pub(super) fn longest_by_group<G: Ord>(
+pub(crate) fn longest_by_group<G: Ord>(
     waits: impl IntoIterator<Item = ClientWait>,
     group_of: impl Fn(&ClientWait) -> G,
 ) -> BTreeMap<G, BTreeMap<NodeId, ClientWait>> {

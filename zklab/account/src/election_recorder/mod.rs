@@ -12,7 +12,7 @@ use zklab_base::event::{
 };
 use zklab_base::id::{NodeId, VotingRole};
 
-use super::election_faults::{FaultHistory, cut_peers};
+use crate::election_faults::{FaultHistory, cut_peers};
 
 /// Period in which servers had no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +112,7 @@ pub struct ElectionRecorder {
 
 impl ElectionRecorder {
     /// Creates a recorder for a lab with these servers.
-    pub(crate) fn new(members: impl IntoIterator<Item = (NodeId, VotingRole)>) -> Self {
+    pub fn new(members: impl IntoIterator<Item = (NodeId, VotingRole)>) -> Self {
         let view = |(id, role)| {
             let view = ServerView {
                 down: Some("not started"),
@@ -133,7 +133,7 @@ impl ElectionRecorder {
     }
 
     /// Returns the record of the election of `epoch` that is nearest to `at_us`.
-    pub(super) fn record_near(&self, at_us: u64, epoch: i64) -> Option<&ElectionRecord> {
+    pub(crate) fn record_near(&self, at_us: u64, epoch: i64) -> Option<&ElectionRecord> {
         let next = self.elected_us.partition_point(|us| *us < at_us);
         let neighbors = next.saturating_sub(2)..(next + 2).min(self.records.len());
         let matching = neighbors.filter(|index| self.records[*index].epoch == epoch);

@@ -8,19 +8,19 @@ use std::collections::BTreeMap;
 use zklab_base::event::{FaultDetails, FaultKind, LabEventKind};
 use zklab_base::id::NodeId;
 
-use super::fault_periods::{FaultChange, FaultPeriod, FaultPeriods};
-use super::{join_names, server_links};
+use crate::fault_periods::{FaultChange, FaultPeriod, FaultPeriods};
+use crate::{join_names, server_links};
 
 /// The faults that are active, or have been since the last election.
 #[derive(Debug, Default)]
-pub(super) struct FaultHistory {
+pub(crate) struct FaultHistory {
     periods: FaultPeriods,
     /// By a fault's id, the leader that it has killed, stopped, paused or cut off from a server.
     hit_leaders: BTreeMap<String, NodeId>,
 }
 
 /// Returns the servers to which a partition blocks a link from or to `node`.
-pub(super) fn cut_peers(fault: &FaultDetails, node: NodeId) -> Vec<NodeId> {
+pub(crate) fn cut_peers(fault: &FaultDetails, node: NodeId) -> Vec<NodeId> {
     let links = server_links(fault).filter(|_| fault.what == FaultKind::Partition);
     let peers = links.filter_map(|(from, to)| {
         (from == node)
@@ -35,7 +35,7 @@ pub(super) fn cut_peers(fault: &FaultDetails, node: NodeId) -> Vec<NodeId> {
 
 impl FaultHistory {
     /// Applies an event. Returns true if it is a new fault that hits `leader`.
-    pub(super) fn observe(
+    pub(crate) fn observe(
         &mut self,
         t_us: u64,
         kind: &LabEventKind,
@@ -54,12 +54,12 @@ impl FaultHistory {
         hit_leader.is_some()
     }
 
-    pub(super) fn active(&self) -> impl Iterator<Item = &FaultDetails> {
+    pub(crate) fn active(&self) -> impl Iterator<Item = &FaultDetails> {
         self.periods.active().map(|period| &period.details)
     }
 
     /// Forgets the healed faults, and which leader the others have hit.
-    pub(super) fn on_elected(&mut self) {
+    pub(crate) fn on_elected(&mut self) {
         self.periods.forget_healed();
         self.hit_leaders.clear();
     }
@@ -70,7 +70,7 @@ impl FaultHistory {
 
     /// Describes the faults before an election that started at `start_us`. Also returns the time of
     /// the fault, if it hit the leader.
-    pub(super) fn describe_before(&self, start_us: u64) -> (Option<String>, Option<u64>) {
+    pub(crate) fn describe_before(&self, start_us: u64) -> (Option<String>, Option<u64>) {
         // A restart ends a kill, but does not give the leader its role back.
         let applies = |fault: &&FaultPeriod| {
             let has_ended_leader =

@@ -9,9 +9,9 @@ use std::ops::Range;
 use zklab_base::event::ClientWait;
 use zklab_base::time_text::{format_duration, format_offset};
 
-use super::text::{describe_group, group_catch_ups, so_far};
-use super::waits::longest_by_group;
-use super::{Account, CatchUpCause, IncidentStep, are_simultaneous, join_names, length_us};
+use crate::text::{describe_group, group_catch_ups, so_far};
+use crate::waits::longest_by_group;
+use crate::{Account, CatchUpCause, IncidentStep, are_simultaneous, join_names, length_us};
 
 /// Subject of a [`TimelineLine`]. Lines of one moment have this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,7 +127,7 @@ impl Account {
     }
 
     /// Keeps of `waits` each server's longest between two lines.
-    pub(super) fn set_waits(&mut self, waits: impl IntoIterator<Item = ClientWait>) {
+    pub(crate) fn set_waits(&mut self, waits: impl IntoIterator<Item = ClientWait>) {
         let lines = self.lines_without_waits();
         let groups = longest_by_group(waits, |wait| lines_before(&lines, wait));
         self.waits = Vec::from_iter(groups.into_values().flat_map(BTreeMap::into_values));

@@ -6,7 +6,7 @@ use zkd_proto::event::SyncMode;
 use zklab_base::event::election::Criterion;
 use zklab_base::time_text::format_duration;
 
-use super::{
+use crate::{
     Account, CatchUpCause, Election, JoinAttempt, JoinOutcome, NodeCatchUp, Outage, OwnerGap,
     QuotedWarning, length_us,
 };
@@ -53,7 +53,7 @@ fn format_mode(mode: SyncMode) -> String {
     format!("{mode:?}").to_uppercase()
 }
 
-pub(super) fn so_far(is_open: bool) -> &'static str {
+pub(crate) fn so_far(is_open: bool) -> &'static str {
     if is_open { " so far" } else { "" }
 }
 
@@ -104,7 +104,7 @@ impl Account {
 
     /// Describes the longest write pause. A running lab that measures its clients' waits has those
     /// instead, because its own clients write only at times.
-    pub(super) fn describe_write_pause(&self) -> Option<String> {
+    pub(crate) fn describe_write_pause(&self) -> Option<String> {
         let is_shown = self.has_workload || !self.has_waits;
         let pause = self.longest_write_pause_us.as_ref().filter(|_| is_shown)?;
         let length = format_duration(length_us(pause));
@@ -114,7 +114,7 @@ impl Account {
         ))
     }
 
-    pub(super) fn describe_unexplained_pause(&self) -> Option<String> {
+    pub(crate) fn describe_unexplained_pause(&self) -> Option<String> {
         let length = format_duration(length_us(self.unexplained_pause_us.as_ref()?));
         Some(format!(
             "no write for {length} while a majority was connected"
@@ -124,7 +124,7 @@ impl Account {
 
 impl Election {
     /// Describes the result, such as `n5 leads epoch 2 (newest zxid)`, followed by `remark`.
-    pub(super) fn describe(&self, remark: &str) -> String {
+    pub(crate) fn describe(&self, remark: &str) -> String {
         let mut text = match self.leader {
             Some(leader) => format!("{leader} leads epoch {}", self.epoch),
             None => format!("an unobserved leader began epoch {}", self.epoch),
@@ -152,7 +152,7 @@ impl Election {
 
 impl Outage {
     /// Describes the outage until `end_us`, with the election that ended it, if one did.
-    pub(super) fn describe(&self, election: Option<&Election>, end_us: u64) -> String {
+    pub(crate) fn describe(&self, election: Option<&Election>, end_us: u64) -> String {
         let length = format_duration(length_us(&self.during(end_us)));
         if self.to_us.is_none() {
             return format!("no quorum for {length} so far");
@@ -170,7 +170,7 @@ impl Outage {
         }
     }
 
-    pub(super) fn describe_warning(&self) -> Option<String> {
+    pub(crate) fn describe_warning(&self) -> Option<String> {
         let QuotedWarning { nodes, text } = self.warning.as_ref()?;
         Some(format!(
             "most frequent warning, from {}: {text}",
@@ -181,7 +181,7 @@ impl Outage {
 
 impl JoinAttempt {
     /// Describes the attempt, if it has failed, needs a snapshot or takes a part of `initLimit`.
-    pub(super) fn describe(&self, end_us: u64) -> Option<String> {
+    pub(crate) fn describe(&self, end_us: u64) -> Option<String> {
         let length_us = self.length_us(end_us);
         let is_long = (self.init_limit_us)
             .is_some_and(|limit_us| length_us * 100 >= limit_us * NOTABLE_JOIN_PERCENT);
@@ -219,7 +219,7 @@ impl JoinAttempt {
 
 impl OwnerGap {
     /// Describes the gap, such as `/lock: b took over from a after 4.1 s; no owner for 4.0 s`.
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let Self { path, previous, .. } = self;
         let length = format_duration(length_us(&self.during_us));
         let text = match &self.successor {
@@ -247,7 +247,7 @@ pub fn describe_catch_ups<'c>(
 }
 
 /// Groups the catch-ups that began together, ended in the same way, and have similar figures.
-pub(super) fn group_catch_ups<'c>(
+pub(crate) fn group_catch_ups<'c>(
     catch_ups: impl IntoIterator<Item = &'c NodeCatchUp>,
     end_us: u64,
 ) -> Vec<Vec<&'c NodeCatchUp>> {
@@ -291,7 +291,7 @@ fn are_alike(first: &NodeCatchUp, second: &NodeCatchUp, end_us: u64) -> bool {
         })
 }
 
-pub(super) fn describe_group(group: &[&NodeCatchUp], end_us: u64) -> String {
+pub(crate) fn describe_group(group: &[&NodeCatchUp], end_us: u64) -> String {
     let first = group[0];
     let nodes = BTreeSet::from_iter(group.iter().map(|catch_up| catch_up.node));
     let names = join_names(&Vec::from_iter(nodes.iter().copied()));
