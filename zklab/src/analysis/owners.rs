@@ -39,12 +39,12 @@ impl OwnerHistory {
 
         let mut takeovers = takeovers_of(run_dir, end_us);
         let mut ranked = Vec::from_iter(by_path.into_iter().map(|(path, changes)| {
-            let mut steps = run_dir.actions.iter().flat_map(|step| step.do_.split(' '));
+            let mut steps = run_dir.actions.iter();
             let expectation = format!("{NO_OWNER_MAX} {path}");
             let takeovers =
                 Vec::from_iter(takeovers.extract_if(.., |takeover| takeover.path == path));
             let is_named = !takeovers.is_empty()
-                || steps.any(|word| word == path)
+                || steps.any(|step| step.do_.has_word(&path))
                 || (run_dir.run.expects.iter()).any(|expect| expect.what == expectation);
             let owners = changes
                 .iter()

@@ -358,13 +358,23 @@ pub struct SessionsReport {
     pub note: Option<String>,
 }
 
+/// Result of a request that concerns the lab's clients.
+pub(crate) enum ClientReply {
+    Injected(ClientFaultReport),
+    /// The report that the query's variant of [`ClientRequest`] names.
+    Queried(Value),
+}
+
 /// Executes a request and returns its report.
-pub(crate) async fn handle(lab: &Arc<Ensemble>, request: ClientRequest) -> Result<Value, LabError> {
+pub(crate) async fn handle(
+    lab: &Arc<Ensemble>,
+    request: ClientRequest,
+) -> Result<ClientReply, LabError> {
     let relay = lab.relay();
     let name = lab.spec.name.clone();
     let report = match request {
         ClientRequest::Inject { fault, wait_ms } => {
-            serde_json::to_value(inject(lab, fault, wait_ms).await?)
+            return inject(lab, fault, wait_ms).await.map(ClientReply::Injected);
         }
         ClientRequest::Rules => {
             relay.flush();
@@ -392,7 +402,9 @@ pub(crate) async fn handle(lab: &Arc<Ensemble>, request: ClientRequest) -> Resul
             return Err(LabError::usage(format!("process {pid} does not exist")));
         }
     };
-    report.doing(|| "cannot write the result".to_owned())
+    report
+        .map(ClientReply::Queried)
+        .doing(|| "cannot write the result".to_owned())
 }
 
 /// Returns the error for a command that needs the relay in a lab without one.

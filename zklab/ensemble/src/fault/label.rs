@@ -36,17 +36,6 @@ impl<'a> Label<'a> {
             _ => None,
         }
     }
-
-    /// Returns the labels in an action.
-    #[must_use]
-    pub fn all_in(action: &'a str, apps: &[String]) -> Vec<Self> {
-        let mut labels = Vec::new();
-        replace_names(action, |name| {
-            labels.extend(Self::parse(name, apps));
-            None
-        });
-        labels
-    }
 }
 
 /// Replaces each name in selectors such as `n1:n2 leader` for which `replace` returns a text. Paths
@@ -71,12 +60,12 @@ pub fn replace_names<'a>(
     result
 }
 
-/// Returns an action with a name in place of each label, so that it can be validated before a run.
-pub(super) fn with_placeholders(action: &str, apps: &[String]) -> String {
-    replace_names(action, |name| match Label::parse(name, apps)? {
+/// Returns a name for a label, with which its step can be validated before a run.
+pub(super) fn placeholder(name: &str, apps: &[String]) -> Option<String> {
+    match Label::parse(name, apps)? {
         Label::Node(..) => Some("n1".to_owned()),
         Label::App(app) => Some(app.to_owned()),
-    })
+    }
 }
 
 #[cfg(test)]
@@ -101,6 +90,36 @@ mod tests {
             ("disk @web full", false),
         ] {
             assert_eq!(parse(text, &options, 3).is_ok(), is_valid, "{text}");
+        }
+    }
+
+    #[test]
+    fn renamed_request_equals_that_of_the_named_step() {
+        let options = StepOptions {
+            apps: vec!["web".to_owned()],
+            ..StepOptions::default()
+        };
+        let rename = |name: &str| match name {
+            "@A" | "leader@A" => Some("n2".to_owned()),
+            "@B" => Some("n3".to_owned()),
+            "@web" => Some("web".to_owned()),
+            _ => None,
+        };
+        let actions = "kill leader@A @B; stop @web; start @A,@B; restart @A rolling; pause @A; \
+            resume @B; rm @A; partition @A @B; partition @A,@B n1; partition leader@A; \
+            isolate @A @web; cut @A:@B; one-way '@web>@A'; link @A:@B delay 1ms; link reset @A; \
+            throttle @A 64kbit; hold ACK from @A to @B; disk @A full; clock @A freeze; \
+            heal core @A,@B; expire app @web; route @A app @web; drop-response create /a app @web";
+
+        for text in actions.split("; ") {
+            let named = parse(&super::replace_names(text, rename), &options, 3);
+            let renamed = parse(text, &options, 3).map(|mut parsed| {
+                parsed.request.rename_targets(rename);
+                parsed
+            });
+            assert_eq!(renamed.is_ok(), named.is_ok(), "{text}");
+            assert!(named.is_ok() || text == "partition leader@A", "{text}");
+            assert_eq!(renamed.ok(), named.ok(), "{text}");
         }
     }
 }

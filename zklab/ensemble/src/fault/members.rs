@@ -111,9 +111,3 @@ impl FaultDefinition for RemoveRequest {
         FaultProperties::new(EffectCondition::Always)
     }
 }
-
-/// Returns true if the step adds a node, which later steps may then refer to.
-#[must_use]
-pub fn is_add_step(action: &str) -> bool {
-    action.split_whitespace().next() == Some("add")
-}

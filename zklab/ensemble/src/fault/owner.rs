@@ -154,7 +154,12 @@ mod tests {
         ] {
             let words = Vec::from_iter(text.split(' '));
             assert_eq!(substitute(&words, "pg1").join(" "), named);
-            assert!(parse(text, &with_apps(), 3).is_ok(), "{text}");
+
+            let mut parsed = parse(text, &with_apps(), 3).unwrap();
+            let rename = |name: &str| (name == OWNER).then(|| "pg1".to_owned());
+            parsed.request.rename_targets(rename);
+            assert!(parsed.owner_path.take().is_some(), "{text}");
+            assert_eq!(parsed, parse(named, &with_apps(), 3).unwrap());
             assert!(parse(text, &StepOptions::default(), 3).is_err(), "{text}");
         }
         assert_eq!(

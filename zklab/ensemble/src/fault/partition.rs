@@ -473,7 +473,7 @@ pub fn is_list_of_groups(words: &[impl AsRef<str>]) -> bool {
     words
         .first()
         .map(AsRef::as_ref)
-        .is_some_and(|first| first.contains(',') || first.parse::<NodeId>().is_ok())
+        .is_some_and(|first| first.contains([',', '@']) || first.parse::<NodeId>().is_ok())
 }
 
 /// Returns the plan that separates the listed groups, and the nodes that are in none. The largest

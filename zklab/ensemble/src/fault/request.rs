@@ -7,6 +7,7 @@ use super::clock::ClockRequest;
 use super::definition::{FaultDefinition, FaultProperties, describe};
 use super::disk::DiskRequest;
 use super::heal::HealRequest;
+use super::label::replace_names;
 use super::link_settings::{LinkResetRequest, LinkSetRequest, LinkShowRequest};
 use super::members::{AddRequest, RemoveRequest};
 use super::message::DropOrHoldRequest;
@@ -100,6 +101,24 @@ impl FaultRequest {
             Self::Rm(request) => request,
         };
         definition.selectors_mut()
+    }
+
+    /// Returns the names, roles and labels in the request's selectors.
+    #[must_use]
+    pub fn target_names(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        self.clone().rename_targets(|name| {
+            names.push(name.to_owned());
+            None
+        });
+        names
+    }
+
+    /// Replaces each name in the request's selectors for which `replace` returns another one.
+    pub fn rename_targets(&mut self, mut replace: impl FnMut(&str) -> Option<String>) {
+        for selector in self.selectors_mut() {
+            *selector = replace_names(selector, &mut replace);
+        }
     }
 
     /// Returns the action that repeats the request, or `None` if the request only queries the lab.

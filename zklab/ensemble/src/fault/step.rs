@@ -11,6 +11,7 @@ use super::amount::Unit;
 use super::client::ClientRequest;
 use super::command::FaultCommand;
 use super::definition::RequiredLabFeatures;
+use super::label::Label;
 use super::leader_kills::LeaderKillArgs;
 use super::owner::OWNER;
 use super::partition::PARTITION_NOUNS;
@@ -60,7 +61,7 @@ impl StepOptions {
     }
 }
 
-/// A parsed fault step.
+/// A parsed fault step. Its request may still have labels, and the name `owner`.
 #[derive(Clone, Debug)]
 pub struct ParsedStep {
     /// The request to send to the supervisor.
@@ -69,6 +70,39 @@ pub struct ParsedStep {
     pub needs: RequiredLabFeatures,
     /// How long the fault stays active after injection, in microseconds.
     pub lasts_us: u64,
+    /// The znode whose owner the name `owner` in the request stands for.
+    pub owner_path: Option<String>,
+}
+
+impl PartialEq for ParsedStep {
+    fn eq(&self, other: &Self) -> bool {
+        self.request.action() == other.request.action()
+            && self.request.properties() == other.request.properties()
+            && self.owner_path == other.owner_path
+    }
+}
+
+impl Eq for ParsedStep {}
+
+impl ParsedStep {
+    /// Checks that a lab with these applications, whose highest node id is `last_node`, has the
+    /// targets.
+    ///
+    /// # Errors
+    /// Fails with the first target that it lacks.
+    pub fn check_targets(&self, last_node: u8, apps: &[String]) -> Result<(), LabError> {
+        let mut request = self.request.clone();
+        request.rename_targets(|name| label::placeholder(name, apps));
+
+        // An application named `owner` takes the place of the one that will own the path.
+        let mut apps = apps.to_vec();
+        apps.extend(self.owner_path.as_ref().map(|_| OWNER.to_owned()));
+        let lab = LabShape {
+            last_node,
+            apps: &apps,
+        };
+        request.definition().check_targets(&lab)
+    }
 }
 
 /// Parses the action of a step for a lab whose highest node id is `last_node`.
@@ -76,29 +110,22 @@ pub struct ParsedStep {
 /// # Errors
 /// Fails if the command would be rejected, or the lab lacks a target.
 pub fn parse(text: &str, options: &StepOptions, last_node: u8) -> Result<ParsedStep, LabError> {
-    let text = label::with_placeholders(&syntax::to_step(text, &options.apps)?, &options.apps);
-
-    // An application named `owner` takes the place of the one that will own the path.
-    let mut apps = options.apps.clone();
-    if syntax::owner_path(&Vec::from_iter(text.split_whitespace())).is_some() {
-        if apps.is_empty() {
-            let cause = "\"owner\" selects an application, but the scenario has none";
-            return Err(LabError::usage(cause).hint("list the applications in lab.apps"));
-        }
-        apps.push(OWNER.to_owned());
+    let text = syntax::to_step(text, &options.apps)?;
+    let owner_path = syntax::owner_path(&Vec::from_iter(text.split_whitespace()));
+    if owner_path.is_some() && options.apps.is_empty() {
+        let cause = "\"owner\" selects an application, but the scenario has none";
+        return Err(LabError::usage(cause).hint("list the applications in lab.apps"));
     }
-    let lab = LabShape {
-        last_node,
-        apps: &apps,
-    };
 
-    let request = to_request(&text, options).and_then(|request| {
-        request.definition().check_targets(&lab)?;
-        Ok(request)
+    let parsed = to_request(&text, options).and_then(|request| {
+        let parsed = to_parsed_step(request, owner_path);
+        parsed.check_targets(last_node, &options.apps)?;
+        Ok(parsed)
     });
-    let mut request =
-        request.map_err(|error| find_mistyped_option(&text, &lab).unwrap_or(error))?;
+    parsed.map_err(|error| find_mistyped_option(&text, &options.apps).unwrap_or(error))
+}
 
+fn to_parsed_step(mut request: FaultRequest, owner_path: Option<&str>) -> ParsedStep {
     // Later steps must not start while a client's process is paused for an unknown time.
     if let FaultRequest::Client(ClientRequest::Inject { fault, wait_ms }) = &mut request
         && matches!(fault.action, ClientAction::Pause { ms: None, .. })
@@ -109,11 +136,12 @@ pub fn parse(text: &str, options: &StepOptions, last_node: u8) -> Result<ParsedS
 
     let properties = request.properties();
     let lasts_ms = properties.lasts_ms.filter(|_| !properties.waits);
-    Ok(ParsedStep {
+    ParsedStep {
         request,
+        owner_path: owner_path.map(str::to_owned),
         needs: properties.needs,
         lasts_us: lasts_ms.unwrap_or(0).saturating_mul(1000),
-    })
+    }
 }
 
 /// Parses a `kill-leader` step.
@@ -204,13 +232,14 @@ fn from_clap_error(error: &clap::Error) -> LabError {
 
 /// Returns the error for an argument that resembles an option. Without dashes, the parser takes a
 /// mistyped option for a further target.
-fn find_mistyped_option(text: &str, lab: &LabShape<'_>) -> Option<LabError> {
+fn find_mistyped_option(text: &str, apps: &[String]) -> Option<LabError> {
     let options = syntax::options_of(text.split(' ').next()?)?;
     let names = Vec::from_iter(options.iter().map(|(name, _)| *name));
 
-    let (arguments, _) = syntax::split_step(text, lab.apps);
+    let (arguments, _) = syntax::split_step(text, apps);
     let is_mistyped = |word: &&str| {
-        let is_target = is_node_selector(word) || lab.has_app(word);
+        let is_app = *word == OWNER || apps.iter().any(|app| app == word);
+        let is_target = is_app || is_node_selector(word) || Label::parse(word, apps).is_some();
         !is_target && closest_match(word, names.iter().copied()).is_some_and(|name| name != *word)
     };
     let word = arguments.into_iter().skip(1).find(is_mistyped)?;

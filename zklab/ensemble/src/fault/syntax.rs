@@ -290,8 +290,7 @@ pub fn to_step(text: &str, apps: &[String]) -> Result<String, LabError> {
 
 /// Returns the path after `owner` in a step, unless the step is a request fault, which selects the
 /// session itself.
-#[must_use]
-pub fn owner_path<'a>(words: &[&'a str]) -> Option<&'a str> {
+pub(super) fn owner_path<'a>(words: &[&'a str]) -> Option<&'a str> {
     owner::path_in(words).filter(|_| !ClientFaultCommand::has_subcommand(words[0]))
 }
 

@@ -6,7 +6,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 use zklab_base::error::{Exit, LabError};
 use zklab_base::event::FaultKind;
@@ -19,7 +18,7 @@ use crate::cluster::action_scope::ActionScope;
 use crate::cluster::target;
 use crate::disk::{InterceptMode, check_host_support};
 use crate::fault::action::{ActionReport, select_nodes};
-use crate::fault::client::{self, ClientRequest};
+use crate::fault::client::{self, ClientReply, ClientRequest};
 use crate::fault::disk::{self, DiskRequest};
 
 /// Longest time to wait for the clients to reconnect through the new relay.
@@ -36,15 +35,17 @@ const RELAY_NOTE: &str = "started the client relay; clients outside the lab were
 pub(super) async fn handle_client_request(
     lab: &Lab,
     request: ClientRequest,
-) -> Result<Value, LabError> {
+) -> Result<ClientReply, LabError> {
     let needs_relay = match &request {
         ClientRequest::Inject { fault, .. } => fault.needs_relay(),
         other => matches!(other, ClientRequest::Trace),
     };
     let is_new = needs_relay && start_relay(lab).await?;
     let mut report = client::handle(&lab.ensemble, request).await?;
-    if is_new {
-        report["note"] = RELAY_NOTE.into();
+    match &mut report {
+        ClientReply::Injected(report) if is_new => report.note = Some(RELAY_NOTE.to_owned()),
+        ClientReply::Queried(report) if is_new => report["note"] = RELAY_NOTE.into(),
+        _ => {}
     }
     Ok(report)
 }

@@ -146,7 +146,7 @@ impl RunData {
     /// Returns the times that the account needs, for a run that has saved no facts.
     fn infer_facts(&self) -> RunFacts {
         let mut final_steps = self.actions.iter().filter(|action| action.step == "final");
-        let reload = final_steps.find(|action| action.do_ == account::RELOAD_ACTION);
+        let reload = final_steps.find(|action| action.do_ == account::RELOAD_ACTION.into());
 
         let mut facts = RunFacts {
             end_us: self.events.last().map_or(0, |event| event.t_us),

@@ -17,6 +17,7 @@ use super::omission::Omission;
 use super::planned::PlannedScenario;
 use super::recovery::Recovery;
 use super::saved_record;
+use crate::spec::action::WrittenAction;
 use crate::spec::expect::ExpectationResult;
 use crate::spec::{checks, matrix};
 
@@ -544,9 +545,9 @@ pub struct ScheduleLine {
     pub step: String,
     /// The action as the plan specifies it.
     #[serde(rename = "do")]
-    pub do_: String,
+    pub do_: WrittenAction,
     /// The action with its selectors resolved to nodes.
-    pub resolved: String,
+    pub resolved: WrittenAction,
     /// Whether the action succeeded.
     pub ok: bool,
     /// Description of the result.

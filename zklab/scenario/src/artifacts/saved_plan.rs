@@ -18,7 +18,7 @@ use crate::Scenario;
 use crate::plan::Plan;
 use crate::spec::LabOverrides;
 use crate::spec::lab::is_directory;
-use crate::spec::paths::{SAVED_FILES_DIR, map_server_path, map_step_files};
+use crate::spec::paths::{SAVED_FILES_DIR, map_server_path};
 use crate::spec::private::{PRIVATE_DIR, PrivateFiles};
 use crate::spec::unpublished;
 
@@ -60,7 +60,7 @@ impl RunDir {
             private.save_app(app)?;
         }
         for step in &mut saved.steps {
-            step.do_ = private.save_action(&step.do_, &format!("step-{}", step.id))?;
+            step.written = private.save_action(&step.written, &format!("step-{}", step.id))?;
         }
 
         if let Some(profile) = saved
@@ -149,7 +149,7 @@ impl RunDir {
     fn save_step_files(&self, plan: &mut Plan) -> Result<(), LabError> {
         let mut copies = BTreeMap::<String, String>::new();
         for step in &mut plan.steps {
-            step.do_ = map_step_files(&step.do_, |option, path| {
+            step.written = step.written.map_files(|option, path| {
                 // A server is not copied, and an application can have the name of an option.
                 if option == "server" || !Path::new(path).is_file() {
                     return Ok(path.to_owned());

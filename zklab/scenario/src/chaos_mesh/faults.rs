@@ -26,6 +26,10 @@ const ROLLING_RESTART_GAP_TICKS: u64 = 15;
 /// object.
 const FLAPS_MAX: u64 = 50;
 
+/// Reason and advice for a step that heals one fault.
+pub(super) const NO_FAULT_IDS: &str =
+    "fault ids exist only in a lab; set `for` on the fault instead";
+
 impl WorkflowBuilder<'_> {
     /// Adds the experiments for a fault, or returns why it cannot be expressed.
     pub(super) fn add_fault(&mut self, request: &FaultRequest) -> Result<(), String> {
@@ -122,7 +126,7 @@ impl WorkflowBuilder<'_> {
                 self.end_matching(|chaos| ["link", "cut"].contains(&chaos.category))
             }
             Some(Some(FaultGroup::Client) | None) => {
-                return Err("fault ids exist only in a lab; set `for` on the fault instead".into());
+                return Err(NO_FAULT_IDS.into());
             }
             Some(Some(group)) => self.end_matching(|chaos| chaos.category == group.name()),
         }

@@ -21,6 +21,7 @@ use zklab_ensemble::fault::request::FaultRequest;
 
 pub use self::pods::KubernetesTarget;
 use crate::plan::{Plan, PlannedStep, StepTrigger};
+use crate::spec::action::Action;
 
 /// Number of ticks by which an unhealed fault outlasts the last step; the usual `syncLimit`.
 const UNHEALED_FAULT_EXTRA_TICKS: u64 = 5;
@@ -165,16 +166,16 @@ impl<'a> WorkflowBuilder<'a> {
     }
 
     fn add_step(&mut self, now: u64, step: &PlannedStep) -> Result<(), String> {
-        if step.do_ == crate::spec::action::WAIT {
-            return Ok(());
-        }
         if step.has_labels() {
             return Err("a label needs a local lab; use a name or a role".to_owned());
         }
-        let parsed = step
-            .parse_action(self.plan.last_node())
-            .map_err(|failure| failure.cause)?;
-        let parsed = parsed.ok_or("local commands cannot run in the cluster")?;
+        let parsed = match &step.action {
+            Action::Fault(parsed) => parsed,
+            Action::Wait(_) => return Ok(()),
+            Action::HealStep(_) => return Err(faults::NO_FAULT_IDS.to_owned()),
+            _ => return Err("local commands cannot run in the cluster".to_owned()),
+        };
+
         parsed.request.check_portable()?;
         self.step_start_us = now;
         self.step_end_us = (parsed.lasts_us > 0).then(|| now.saturating_add(parsed.lasts_us));

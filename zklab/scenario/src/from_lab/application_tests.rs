@@ -63,7 +63,10 @@ fn saved(script: &str) -> (String, Vec<String>) {
     };
     let result = record(&report, &events, &presence);
     let steps = Scenario::parse("a.toml", &result.text).unwrap().steps;
-    let steps = steps.into_iter().flat_map(|step| step.do_);
+    let steps = steps
+        .into_iter()
+        .flat_map(|step| step.do_)
+        .map(|action| action.to_string());
     (Vec::from_iter(steps).join("; "), result.notes)
 }
 

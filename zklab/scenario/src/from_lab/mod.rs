@@ -26,6 +26,7 @@ use zklab_ensemble::supervisor::protocol::UpRequest;
 use self::outcomes::LabOutcomes;
 use self::targets::TargetWriter;
 use crate::spec::LEADER_GAP_KEY;
+use crate::spec::action::WrittenAction;
 use crate::spec::lab::LabDescription;
 use crate::spec::setup::{LabSetup, quoted};
 
@@ -268,7 +269,7 @@ impl<'a> StepWriter<'a> {
             }
         };
 
-        self.note_differences(action, &text);
+        self.note_differences(action, &text, &parsed);
         self.wait_until(action.begin_us);
         // An action that overlapped the next one, in another terminal, must not delay it.
         let end_us = action.end_us.filter(|end_us| *end_us <= next_us);
@@ -336,9 +337,7 @@ impl<'a> StepWriter<'a> {
         text: &str,
         parsed: &ParsedStep,
     ) -> Option<String> {
-        let (untimed, _) = text
-            .rsplit_once(" for ")
-            .or(text.rsplit_once(" restart-after "))?;
+        let untimed = WrittenAction::from(text).without_duration()?;
         let expiry_us = action.begin_us.saturating_add(parsed.lasts_us);
         let mut ends_us = action
             .injected
@@ -355,7 +354,7 @@ impl<'a> StepWriter<'a> {
         self.notes.push(format!(
             "not carried over: the duration of `{text}`, which a later step ends"
         ));
-        Some(untimed.to_owned())
+        Some(untimed.to_string())
     }
 
     /// Returns true for a `drop` or `hold` that intercepted no message.
@@ -368,9 +367,9 @@ impl<'a> StepWriter<'a> {
             && !matched.any(|id| action.injected.iter().any(|fault| fault.id == *id))
     }
 
-    fn note_differences(&mut self, action: &LoggedAction, text: &str) {
-        let mut names = text.split([' ', ',', ':', '>', '\'']);
-        let names_app = names.any(|name| self.options.has_app(name));
+    fn note_differences(&mut self, action: &LoggedAction, text: &str, parsed: &ParsedStep) {
+        let names = parsed.request.target_names();
+        let names_app = names.iter().any(|name| self.options.has_app(name));
         let note = match &action.request {
             FaultRequest::Client(_) if self.options.apps.is_empty() => {
                 "needs matching requests from the workload or from an application in `lab.apps`"
@@ -680,6 +679,7 @@ mod tests {
             .skip(1);
         let steps = steps
             .flat_map(|step| step.do_)
+            .map(|action| action.to_string())
             .filter(|text| text != "wait 0s");
         (Vec::from_iter(steps).join("; "), result.notes)
     }

@@ -11,6 +11,7 @@ use zklab_ensemble::supervisor::command_log::{CommandsReport, LoggedAction};
 
 use super::outcomes::LabOutcomes;
 use super::paths::named_pattern;
+use crate::spec::action::WrittenAction;
 
 /// Converter of a lab's actions, in their order, to the actions of steps.
 pub(super) struct TargetWriter<'a> {
@@ -66,7 +67,7 @@ impl<'a> TargetWriter<'a> {
 
         let text = request.action().unwrap_or_default();
         match owned_path {
-            Some(path) => with_owner_path(&text, path),
+            Some(path) => WrittenAction::from(text).with_owner_path(path).to_string(),
             None => text,
         }
     }
@@ -201,16 +202,4 @@ fn all_selected_nodes(action: &LoggedAction) -> Vec<NodeId> {
         });
     }
     nodes
-}
-
-/// Adds the path to an action that names `owner`: after that word, or after the link that has it.
-fn with_owner_path(action: &str, path: &str) -> String {
-    let mut words = Vec::from_iter(action.split(' '));
-    let is_owner = |word: &&str| word.split([':', '>', ',', '\'']).any(|name| name == OWNER);
-    match words.iter().position(is_owner) {
-        Some(at) if words[at] == OWNER => words.insert(at + 1, path),
-        Some(at) => drop(words.splice(at + 1..at + 1, ["--owner", path])),
-        None => {}
-    }
-    words.join(" ")
 }

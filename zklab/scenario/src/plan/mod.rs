@@ -5,34 +5,31 @@
 
 pub(crate) mod random_faults;
 pub mod shrink;
+mod step;
 pub(crate) mod to_toml;
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 
 use zkd_proto::prng::Prng;
 use zklab_base::error::LabError;
 use zklab_ensemble::disk::InterceptMode;
 use zklab_ensemble::fault::definition::RequiredLabFeatures;
-use zklab_ensemble::fault::label::Label;
 use zklab_ensemble::fault::link_settings::LinkSetRequest;
-use zklab_ensemble::fault::members::is_add_step;
 use zklab_ensemble::fault::request::FaultRequest;
-use zklab_ensemble::fault::step;
 use zklab_ensemble::fault::step::{ParsedStep, StepOptions};
-use zklab_ensemble::fault::syntax::owner_path;
 use zklab_ensemble::load::ClientKind;
 use zklab_ensemble::load::canaries::CanaryConfig;
-use zklab_ensemble::node::secrets::{HIDDEN, conceal_action};
 use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_net::links::NetKind;
 use zklab_net::links::link::LinkFaults;
 
-use crate::spec::condition::{AfterTrigger, WhenCondition};
+pub use self::step::{PlannedStep, StepTrigger};
+use crate::spec::action::Action;
+use crate::spec::condition::AfterTrigger;
 use crate::spec::expect::{EnabledChecks, Expectations};
 use crate::spec::lab::LabDescription;
 use crate::spec::setup::LabSetup;
-use crate::spec::{FinalCondition, FinalHeal, Scenario, UnresolvedStep, action, paths, private};
+use crate::spec::{FinalCondition, FinalHeal, Scenario, UnresolvedStep, private};
 
 /// A scenario with all random choices resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,103 +84,6 @@ pub struct Plan {
     pub check: EnabledChecks,
 }
 
-/// A step of a plan, with all random choices resolved.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PlannedStep {
-    /// The step's id.
-    pub id: String,
-    /// The action, such as `kill leader`.
-    pub do_: String,
-    /// The options of the action.
-    pub options: StepOptions,
-    /// Earliest start time, in microseconds.
-    pub at_us: Option<u64>,
-    /// The step or event to wait for.
-    pub after: Option<StepTrigger>,
-    /// The condition to wait for.
-    pub when: Option<WhenCondition>,
-    /// Whether a failure of the step is ignored.
-    pub optional: bool,
-}
-
-/// The step or event that a step waits for, with an additional delay in microseconds.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StepTrigger {
-    /// Wait until the step with this id has completed.
-    Step(String, u64),
-    /// Wait until an event of this kind has occurred.
-    Event(String, u64),
-}
-
-impl PlannedStep {
-    /// Returns the shell command, if this is an `exec` step.
-    #[must_use]
-    pub(crate) fn exec_command(&self) -> Option<&str> {
-        action::exec_command(&self.do_)
-    }
-
-    /// Returns the path in the action's selector `owner PATH`, if it has one.
-    pub(crate) fn owner_path(&self) -> Option<&str> {
-        let words = Vec::from_iter(self.do_.split_whitespace());
-        owner_path(&words).filter(|_| self.exec_command().is_none())
-    }
-
-    /// Returns true if the action has a label, such as `leader@A`, which only a run in a lab resolves.
-    pub(crate) fn has_labels(&self) -> bool {
-        self.exec_command().is_none() && !Label::all_in(&self.do_, &self.options.apps).is_empty()
-    }
-
-    /// Parses the step's action. Returns `None` for an `exec` or `wait` step.
-    ///
-    /// # Errors
-    /// Fails if the action names a node that a lab of this size does not have.
-    pub(crate) fn parse_action(&self, nodes: u8) -> Result<Option<ParsedStep>, LabError> {
-        let is_wait = self.do_ == action::WAIT || action::waits_for_application(&self.do_);
-        if self.exec_command().is_some() || is_wait {
-            return Ok(None);
-        }
-        let action = private::change_in_action(&self.do_, private::resolve)?;
-        let parsed = step::parse(&action, &self.options, nodes);
-        parsed.map(Some).map_err(|wrong| LabError {
-            hint: wrong.hint,
-            ..LabError::usage(format!("step {:?}: {}", self.id, wrong.cause))
-        })
-    }
-
-    /// Returns an action that this step has run, with the step's own files and private values.
-    #[must_use]
-    pub fn with_own_files(&self, action: &str) -> String {
-        if self.exec_command().is_some() {
-            return self.do_.clone();
-        }
-
-        let shown = conceal_action(&self.do_);
-        let pairs = shown.split(' ').zip(self.do_.split(' '));
-        let mut hidden = pairs.filter(|(shown, _)| shown.contains(HIDDEN));
-        let words = action.split(' ').map(|word| match word.contains(HIDDEN) {
-            true => hidden.next().map_or(word, |(_, own)| own),
-            false => word,
-        });
-        let action = &Vec::from_iter(words).join(" ");
-
-        let Ok(action) = paths::map_step_files::<Infallible>(action, |option, recorded| {
-            let mut words = self.do_.split(' ').skip_while(|word| *word != option);
-            Ok(words.nth(1).unwrap_or(recorded).to_owned())
-        });
-        action
-    }
-
-    /// Returns the action and its options in command-line syntax, without the values of secrets.
-    #[must_use]
-    pub fn text(&self) -> String {
-        let mut text = private::shown_action(&self.do_);
-        for (name, value) in self.options.action_options() {
-            text += &format!(" {name} {value}");
-        }
-        text
-    }
-}
-
 impl Plan {
     /// Returns the plan as it may be printed, which cannot run if it had secrets.
     #[must_use]
@@ -194,7 +94,7 @@ impl Plan {
             app.command = private::shown_command(app);
         }
         for step in &mut plan.steps {
-            step.do_ = private::shown_action(&step.do_);
+            step.written = private::shown_action(&step.written);
         }
         plan
     }
@@ -237,7 +137,7 @@ impl Plan {
             mix: scenario.load.mix.clone(),
             session_timeout_us: scenario.load.session_timeout.draw_time(&mut load),
             canaries: scenario.load.canaries.clone(),
-            steps: resolve(&scenario.steps, &mut steps),
+            steps: Vec::new(),
             lacks_random_faults: false,
             heal: scenario.finale.heal.clone(),
             then: scenario.finale.then.clone(),
@@ -245,18 +145,12 @@ impl Plan {
             check: scenario.check.clone(),
         };
 
-        if !scenario.faults.is_empty() {
-            let random = random_faults::draw(scenario, &plan, &mut faults);
-            plan.lacks_random_faults = random.is_empty();
-            plan.steps.extend(random);
-        }
         if plan.heal == FinalHeal::RandomCore {
             plan.heal = FinalHeal::Core(random_quorum(nodes, &mut end));
         }
 
-        let last_node = plan.last_node();
-        for step in &plan.steps {
-            step.parse_action(last_node).map_err(|failure| LabError {
+        plan.draw_steps(scenario, &mut steps, &mut faults)
+            .map_err(|failure| LabError {
                 cause: format!(
                     "{}: with seed {seed} the lab has {} nodes, and {}",
                     plan.file,
@@ -265,8 +159,31 @@ impl Plan {
                 ),
                 ..failure
             })?;
-        }
         Ok(plan)
+    }
+
+    /// Draws and parses the scenario's steps, and then its random faults.
+    fn draw_steps(
+        &mut self,
+        scenario: &Scenario,
+        steps: &mut Prng,
+        faults: &mut Prng,
+    ) -> Result<(), LabError> {
+        self.steps = resolve(&scenario.steps, steps)?;
+        if !scenario.faults.is_empty() {
+            let random = random_faults::draw(scenario, self, faults)?;
+            self.lacks_random_faults = random.is_empty();
+            self.steps.extend(random);
+        }
+        self.check_targets()
+    }
+
+    /// Checks that the plan's lab has every node that a step names.
+    fn check_targets(&self) -> Result<(), LabError> {
+        let last_node = self.last_node();
+        self.steps
+            .iter()
+            .try_for_each(|step| step.check_targets(last_node))
     }
 
     /// Returns the description of the plan's lab.
@@ -292,9 +209,10 @@ impl Plan {
     /// Returns the highest node id that can occur, including nodes that steps add.
     #[must_use]
     pub fn last_node(&self) -> u8 {
-        self.steps.iter().fold(self.total_nodes(), |last, step| {
-            last.saturating_add(is_add_step(&step.do_).into())
-        })
+        self.parsed_steps()
+            .fold(self.total_nodes(), |last, (_, parsed)| {
+                last.saturating_add(matches!(parsed.request, FaultRequest::Add(_)).into())
+            })
     }
 
     /// Renders the plan as a scenario file without random choices.
@@ -313,7 +231,7 @@ impl Plan {
     /// Checks that this kind of network can imitate the link faults of all steps.
     pub fn check_link_faults(&self, net: NetKind) -> Result<(), LabError> {
         for (step, parsed) in self.parsed_steps() {
-            if let FaultRequest::LinkSet(LinkSetRequest { change, .. }) = parsed.request {
+            if let FaultRequest::LinkSet(LinkSetRequest { change, .. }) = &parsed.request {
                 let mut link = LinkFaults::default();
                 change.apply(&mut link);
                 net.check_faults(&link).map_err(|why| LabError {
@@ -357,14 +275,20 @@ impl Plan {
     pub(crate) fn may_leave_faults(&self) -> bool {
         let mut actions = self.parsed_steps();
         actions.any(|(_, ParsedStep { needs, request, .. })| {
-            needs != RequiredLabFeatures::default() || matches!(request, FaultRequest::Client(_))
-        }) || self.steps.iter().any(|step| step.exec_command().is_some())
+            *needs != RequiredLabFeatures::default() || matches!(request, FaultRequest::Client(_))
+        }) || self.has_commands()
+    }
+
+    /// Returns true if a step runs a program of the user.
+    pub(crate) fn has_commands(&self) -> bool {
+        self.steps.iter().any(|step| step.exec_command().is_some())
     }
 
     /// Returns each fault step with its parsed action.
-    pub(crate) fn parsed_steps(&self) -> impl Iterator<Item = (&PlannedStep, ParsedStep)> {
-        let (steps, last_node) = (self.steps.iter(), self.last_node());
-        steps.filter_map(move |step| Some((step, step.parse_action(last_node).ok()??)))
+    pub(crate) fn parsed_steps(&self) -> impl Iterator<Item = (&PlannedStep, &ParsedStep)> {
+        self.steps
+            .iter()
+            .filter_map(|step| Some((step, step.fault()?)))
     }
 
     /// Returns the workload's seed, which is independent of the run's other random streams.
@@ -387,7 +311,7 @@ fn random_quorum(nodes: u8, prng: &mut Prng) -> Vec<String> {
 }
 
 /// Expands repetitions into separate steps and resolves every choice.
-fn resolve(models: &[UnresolvedStep], prng: &mut Prng) -> Vec<PlannedStep> {
+fn resolve(models: &[UnresolvedStep], prng: &mut Prng) -> Result<Vec<PlannedStep>, LabError> {
     let mut steps: Vec<PlannedStep> = Vec::new();
     // The id of a repeated step refers to its last repetition.
     let mut last_of: HashMap<&str, String> = HashMap::new();
@@ -403,7 +327,7 @@ fn resolve(models: &[UnresolvedStep], prng: &mut Prng) -> Vec<PlannedStep> {
 
     for (model, count) in models.iter().zip(times) {
         for number in 1..=count {
-            let mut step = draw_step(model, prng);
+            let mut step = draw_step(model, prng)?;
             let before = steps.last().map(|step| step.id.clone());
             if count > 1 {
                 step.id = format!("{}.{number}", model.id);
@@ -434,14 +358,17 @@ fn resolve(models: &[UnresolvedStep], prng: &mut Prng) -> Vec<PlannedStep> {
             steps.push(step);
         }
     }
-    steps
+    Ok(steps)
 }
 
 /// Converts a step such as `wait 20s` to a `wait` that starts that much later. A condition has no
 /// delay, so this returns a further step that waits for it first.
 fn move_wait_into_triggers(step: &mut PlannedStep) -> Option<PlannedStep> {
-    let length_us = action::wait_us(&step.do_)?.ok()?;
-    action::WAIT.clone_into(&mut step.do_);
+    let Action::Wait(Some(length_us)) = step.action else {
+        return None;
+    };
+    step.clear_action();
+
     if step.when.is_some() {
         let id = format!("{}.start", step.id);
         let first = PlannedStep {
@@ -462,7 +389,7 @@ fn move_wait_into_triggers(step: &mut PlannedStep) -> Option<PlannedStep> {
     None
 }
 
-fn draw_step(model: &UnresolvedStep, prng: &mut Prng) -> PlannedStep {
+fn draw_step(model: &UnresolvedStep, prng: &mut Prng) -> Result<PlannedStep, LabError> {
     let pick = |words: &[String], prng: &mut Prng| {
         if words.is_empty() {
             None
@@ -470,22 +397,25 @@ fn draw_step(model: &UnresolvedStep, prng: &mut Prng) -> PlannedStep {
             Some(prng.pick(words).clone())
         }
     };
-    PlannedStep {
-        id: model.id.clone(),
-        do_: prng.pick(&model.do_).clone(),
-        options: StepOptions {
-            as_: pick(&model.as_, prng),
-            style: pick(&model.style, prng),
-            for_us: model.for_.as_ref().map(|time| time.draw_time(prng)),
-            restart_after_us: model.restart_after.as_ref().map(|t| t.draw_time(prng)),
-            within_us: model.within.as_ref().map(|time| time.draw_time(prng)),
-            apps: model.apps.clone(),
-        },
+    let written = prng.pick(&model.do_).clone();
+    let options = StepOptions {
+        as_: pick(&model.as_, prng),
+        style: pick(&model.style, prng),
+        for_us: model.for_.as_ref().map(|time| time.draw_time(prng)),
+        restart_after_us: model
+            .restart_after
+            .as_ref()
+            .map(|time| time.draw_time(prng)),
+        within_us: model.within.as_ref().map(|time| time.draw_time(prng)),
+        apps: model.apps.clone(),
+    };
+
+    Ok(PlannedStep {
         at_us: model.at.as_ref().map(|at| at.draw_time(prng)),
-        after: None,
         when: model.when.clone(),
         optional: model.optional,
-    }
+        ..PlannedStep::parse(model.id.clone(), written, options)?
+    })
 }
 
 #[cfg(test)]
@@ -536,7 +466,7 @@ final = { heal = "random core quorum", then = ["core serves within 2s", "heal al
             let windows: Vec<(u64, u64)> = plan
                 .steps
                 .iter()
-                .filter(|step| step.do_.starts_with("kill") || step.do_.starts_with("pause"))
+                .filter(|step| step.written.has_word("kill") || step.written.has_word("pause"))
                 .map(|step| {
                     let at = step.at_us.unwrap();
                     let options = &step.options;
@@ -573,7 +503,10 @@ step = [
         let anchor = |id: &str, later| Some(StepTrigger::Step(id.to_owned(), later));
         assert_eq!(plan.steps[3].after, anchor("kill.3", 1_000_000));
         assert_eq!(plan.steps[4].after, anchor("s2", 0));
-        assert_eq!(plan.steps[0].text(), "kill leader restart-after 200ms");
+        assert_eq!(
+            plan.steps[0].text(),
+            "kill leader restart-after 200ms".into()
+        );
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! Draws a plan's random faults from the seed: their kinds, targets, start times and durations.
 
 use zkd_proto::prng::Prng;
+use zklab_base::error::LabError;
 use zklab_ensemble::cluster::select::expand_numbers;
 use zklab_ensemble::fault::amount::Unit;
-use zklab_ensemble::fault::step::{self, StepOptions};
+use zklab_ensemble::fault::step::StepOptions;
 
 use super::{Plan, PlannedStep};
-use crate::spec::action::action_with_target;
+use crate::spec::action::{WrittenAction, action_with_target};
 use crate::spec::{RandomFaultSpec, Scenario};
 
 /// Time in microseconds for which a killed or paused node still counts as down after its fault
@@ -14,7 +15,11 @@ use crate::spec::{RandomFaultSpec, Scenario};
 const ASSUMED_RECOVERY_US: u64 = 100_000;
 
 /// Draws the random faults of a plan, in order of their start times.
-pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<PlannedStep> {
+pub(crate) fn draw(
+    scenario: &Scenario,
+    plan: &Plan,
+    prng: &mut Prng,
+) -> Result<Vec<PlannedStep>, LabError> {
     let mut steps = Vec::new();
     let minority = usize::from(plan.nodes.saturating_sub(1) / 2);
     // The end time of each process fault.
@@ -31,7 +36,7 @@ pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Pla
             Some(prng.pick(&model.style).clone())
         };
         let text = match model.kind.as_str() {
-            "link" => draw_link_action(model, &target, prng),
+            "link" => draw_link_action(model, &target, prng).into(),
             _ => action_with_target(model, prng.pick::<String>(&model.do_), &target),
         };
 
@@ -45,29 +50,47 @@ pub(crate) fn draw(scenario: &Scenario, plan: &Plan, prng: &mut Prng) -> Vec<Pla
                 down.push(at + hold + ASSUMED_RECOVERY_US);
             }
 
-            let is_kill = text.starts_with("kill");
-            // An action such as a bit flip has no duration.
-            let timed = format!("{text} for 1s");
-            let is_lasting = step::parse(&timed, &StepOptions::default(), u8::MAX).is_ok();
+            let id = format!("x{}", steps.len() + 1);
+            let options = options_with_duration(&text, style, hold);
             steps.push(PlannedStep {
-                id: format!("x{}", steps.len() + 1),
-                do_: text,
-                options: StepOptions {
-                    style,
-                    for_us: (is_lasting && !is_kill).then_some(hold),
-                    restart_after_us: is_kill.then_some(hold),
-                    ..StepOptions::default()
-                },
                 at_us: Some(at),
-                after: None,
-                when: None,
                 optional: true,
+                ..PlannedStep::parse(id, text, options)?
             });
         }
 
         at += scenario.pace.draw_time(prng).max(1);
     }
-    steps
+    Ok(steps)
+}
+
+/// Returns the options with which a fault ends after `hold_us`. An action such as a bit flip accepts
+/// no duration.
+fn options_with_duration(
+    action: &WrittenAction,
+    style: Option<String>,
+    hold_us: u64,
+) -> StepOptions {
+    let untimed = StepOptions {
+        style,
+        ..StepOptions::default()
+    };
+    if action.is_kill() {
+        return StepOptions {
+            restart_after_us: Some(hold_us),
+            ..untimed
+        };
+    }
+
+    let timed = StepOptions {
+        for_us: Some(hold_us),
+        ..untimed.clone()
+    };
+    if action.parse(&timed, u8::MAX).is_ok() {
+        timed
+    } else {
+        untimed
+    }
 }
 
 /// Returns true if the step was drawn from a `[[fault]]` table.

@@ -6,7 +6,8 @@
 use zklab_ensemble::load::ClientKind;
 
 use super::{Plan, PlannedStep, StepTrigger};
-use crate::spec::{FinalHeal, action};
+use crate::spec::FinalHeal;
+use crate::spec::action::Action;
 
 /// Result of shrinking a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +27,7 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> Option<bool>) -> Shri
     };
     // Returns `Some(true)` if the candidate was adopted, and `None` to stop shrinking.
     let mut attempt = |shrunk: &mut ShrinkResult, smaller: Plan| -> Option<bool> {
-        if smaller == shrunk.plan || !names_only_existing_nodes(&smaller) {
+        if smaller == shrunk.plan || smaller.check_targets().is_err() {
             return Some(false);
         }
         shrunk.tried += 1;
@@ -42,14 +43,6 @@ pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> Option<bool>) -> Shri
         .and_then(|()| shrink_nodes(&mut shrunk, &mut attempt))
         .and_then(|()| shrink_load(&mut shrunk, &mut attempt));
     shrunk
-}
-
-/// Returns true if every node that a step names exists.
-fn names_only_existing_nodes(plan: &Plan) -> bool {
-    let last_node = plan.last_node();
-    plan.steps
-        .iter()
-        .all(|step| step.parse_action(last_node).is_ok())
 }
 
 type TryCandidateFn<'a> = dyn FnMut(&mut ShrinkResult, Plan) -> Option<bool> + 'a;
@@ -97,10 +90,10 @@ fn without_steps(plan: &Plan, range: std::ops::Range<usize>) -> Plan {
     let mut smaller = plan.clone();
     let removed: Vec<PlannedStep> = smaller.steps.drain(range).collect();
     for step in &mut smaller.steps {
-        if action::healed_step(&step.do_)
-            .is_some_and(|id| removed.iter().any(|other| other.id == id))
+        if let Action::HealStep(id) = &step.action
+            && removed.iter().any(|other| other.id == *id)
         {
-            action::WAIT.clone_into(&mut step.do_);
+            step.clear_action();
         }
 
         while let Some(StepTrigger::Step(id, later)) = step.after.clone() {

@@ -87,9 +87,9 @@ fn render_step(step: &PlannedStep) -> String {
     add("at", step.at_us.map(time));
     add("after", step.after.as_ref().map(render_anchor));
     add("when", step.when.as_ref().map(render_condition));
-    match step.exec_command() {
+    match step.written.command() {
         Some(command) => add("exec", Some(quoted(command))),
-        None => add("do", Some(quoted(&step.do_))),
+        None => add("do", Some(quoted(&step.written.to_string()))),
     }
     add("within", step.options.within_us.map(time));
     add("as", step.options.as_.as_deref().map(quoted));

@@ -306,8 +306,8 @@ impl Executor {
         let line = ScheduleLine {
             t_us,
             step: "final".to_owned(),
-            do_: text.to_owned(),
-            resolved: text.to_owned(),
+            do_: text.into(),
+            resolved: text.into(),
             ok: done.is_ok(),
             text: done.map_or_else(|failure| failure.cause, |_| "done".to_owned()),
         };

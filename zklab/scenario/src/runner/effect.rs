@@ -5,25 +5,23 @@
 
 use std::collections::{HashMap, HashSet};
 
-use serde::Deserialize;
-use serde_json::Value;
+use zklab_base::error::Exit;
 use zklab_base::event::{FaultDetails, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::action::{ActionReport, GAVE_UP};
 use zklab_ensemble::fault::client::ClientRequest;
 use zklab_ensemble::fault::definition::EffectCondition;
-use zklab_ensemble::fault::heal::HealReport;
 use zklab_ensemble::fault::link_injection::FaultReport;
 use zklab_ensemble::fault::link_settings::LinkReport;
 use zklab_ensemble::fault::message::{DropOrHoldReport, matched_fault_id};
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::fault::step::ParsedStep;
-use zklab_ensemble::fault::syntax::split_step;
-use zklab_ensemble::supervisor::protocol::MemberReport;
+use zklab_ensemble::supervisor::protocol::{FaultReply, FaultResponse, MemberReport};
 use zklab_net::relay::RuleStatus;
 
 use crate::artifacts::record::ScheduleLine;
 use crate::plan::{PlannedStep, random_faults};
+use crate::spec::action::WrittenAction;
 use crate::verdict::exits::has_disk_error;
 
 /// Maximum number of ineffective steps that a verdict lists.
@@ -105,33 +103,22 @@ impl StepSummary {
         }
     }
 
-    pub(crate) fn from_response(parsed: &ParsedStep, response: &Value) -> Self {
-        let summary = match &parsed.request {
-            FaultRequest::Add(_) => {
-                MemberReport::deserialize(response).map(|report| Self::of_member(&report, false))
-            }
-            FaultRequest::Rm(_) => {
-                MemberReport::deserialize(response).map(|report| Self::of_member(&report, true))
-            }
-            FaultRequest::Heal(_) => {
-                HealReport::deserialize(response).map(|report| Self::healed(&report.healed))
-            }
-            FaultRequest::Partition(_) | FaultRequest::LinkSet(_) | FaultRequest::LinkReset(_) => {
-                FaultReport::deserialize(response).map(|report| Self::of_links(&report))
-            }
-            FaultRequest::Withhold(_) => DropOrHoldReport::deserialize(response).map(Self::of_rule),
-            FaultRequest::Client(request) => {
-                RuleStatus::deserialize(response).map(|rule| Self::of_client_rule(request, rule))
-            }
-            _ => ActionReport::deserialize(response).map(|report| Self::of_action(parsed, &report)),
+    /// Returns the summary of a step from the supervisor's response.
+    pub(crate) fn from_response(parsed: &ParsedStep, response: FaultResponse) -> Self {
+        let has_given_up =
+            parsed.request.properties().waits && response.reply.exit() == Exit::Missed;
+        let is_removal = matches!(parsed.request, FaultRequest::Rm(_));
+        let mut summary = match response.reply {
+            FaultReply::Action(report) => Self::of_action(parsed, &report),
+            FaultReply::Links(report) => Self::of_links(&report),
+            FaultReply::Withheld(report) => Self::of_rule(report),
+            FaultReply::Client(report) => Self::of_client_rule(&parsed.request, report.rule),
+            FaultReply::Heal(report) => Self::healed(&report.healed),
+            FaultReply::Member(report) => Self::of_member(&report, is_removal),
         };
-        let mut summary =
-            summary.unwrap_or_else(|_| Self::new("done".to_owned(), ObservedEffect::Certain));
+        summary.injected = response.injected;
 
-        summary.injected = Vec::deserialize(&response["injected"]).unwrap_or_default();
-
-        let has_effect = !matches!(summary.effect, ObservedEffect::None(_));
-        if parsed.request.properties().waits && response["exit"] == "missed" && has_effect {
+        if has_given_up && !matches!(summary.effect, ObservedEffect::None(_)) {
             summary.effect =
                 ObservedEffect::Partial("what it waited for did not happen".to_owned());
         }
@@ -190,10 +177,12 @@ impl StepSummary {
         }
     }
 
-    fn of_client_rule(request: &ClientRequest, rule: RuleStatus) -> Self {
+    fn of_client_rule(request: &FaultRequest, rule: RuleStatus) -> Self {
         // With a lifetime, `times` is only an upper limit.
         let times = match request {
-            ClientRequest::Inject { fault, .. } if fault.for_ms.is_none() => fault.times,
+            FaultRequest::Client(ClientRequest::Inject { fault, .. }) if fault.for_ms.is_none() => {
+                fault.times
+            }
             _ => None,
         };
         let text = format!("{} {}: {}", rule.id, rule.fault, rule.describe_hits());
@@ -246,22 +235,16 @@ impl StepSummary {
     }
 
     /// Returns the step's text with roles replaced by the nodes that they resolved to.
-    pub(crate) fn text_with_resolved_roles(&self, step: &PlannedStep) -> String {
+    pub(crate) fn text_with_resolved_roles(&self, step: &PlannedStep) -> WrittenAction {
         if self.nodes.is_empty() {
             return step.text();
         }
 
-        let verb = step.do_.split_whitespace().next().unwrap_or_default();
-        let mut words = vec![if self.is_isolation { "isolate" } else { verb }];
-        words.extend(self.nodes.iter().map(String::as_str));
-        let (_, options) = split_step(&step.do_, &step.options.apps);
-        for (name, value) in options {
-            words.push(name);
-            words.extend(value);
-        }
-
+        let verb = self.is_isolation.then_some("isolate");
         let resolved = PlannedStep {
-            do_: words.join(" "),
+            written: step
+                .written
+                .with_targets(verb, &self.nodes, &step.options.apps),
             ..step.clone()
         };
         resolved.text()
@@ -464,7 +447,8 @@ mod tests {
     fn step(id: &str, action: &str, optional: bool) -> PlannedStep {
         PlannedStep {
             id: id.to_owned(),
-            do_: action.to_owned(),
+            action: crate::spec::action::Action::Wait(None),
+            written: action.into(),
             options: StepOptions {
                 for_us: Some(1_000_000),
                 ..StepOptions::default()
@@ -481,8 +465,8 @@ mod tests {
         let line = ScheduleLine {
             t_us: 0,
             step: step.id.clone(),
-            do_: String::new(),
-            resolved: String::new(),
+            do_: step.text(),
+            resolved: step.text(),
             ok: true,
             text: String::new(),
         };
@@ -538,12 +522,14 @@ mod tests {
             ("drop-response create times 2", false),
         ] {
             let rule = serde_json::json!({
+                "reply": "client", "injected": [], "v": 1, "cmd": "", "lab": "",
                 "id": "q1", "fault": "", "active": true, "matched": 2, "fired": 2, "sessions": [],
             });
             let parsed =
                 zklab_ensemble::fault::step::parse(action, &StepOptions::default(), 3).unwrap();
             let step = step("s1", action, false);
-            let effect = StepSummary::from_response(&parsed, &rule).effect;
+            let response = serde_json::from_value(rule.clone()).unwrap();
+            let effect = StepSummary::from_response(&parsed, response).effect;
             let mut attempt = StepAttempt::new(&step, 0, effect);
             attempt.apply_client_rules(&[serde_json::from_value(rule).unwrap()]);
             let found = resolve_attempts(step, &[attempt.effect]);
@@ -579,7 +565,9 @@ mod tests {
                 is_isolation,
                 ..StepSummary::new(String::new(), ObservedEffect::Certain)
             };
-            summary.text_with_resolved_roles(&step("s1", action, false))
+            summary
+                .text_with_resolved_roles(&step("s1", action, false))
+                .to_string()
         };
         assert_eq!(
             resolved("partition leader style jam", &["n5"], true),

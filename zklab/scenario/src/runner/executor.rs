@@ -33,7 +33,7 @@ use crate::artifacts::facts::RunFacts;
 use crate::artifacts::record::{Sample, ScheduleLine};
 use crate::plan::to_toml::render_condition;
 use crate::plan::{Plan, PlannedStep, StepTrigger};
-use crate::spec::action;
+use crate::spec::action::Action;
 use crate::spec::condition::{ObservedLab, WhenCondition};
 use crate::spec::expect::Expectations;
 use crate::verdict::allowance::Allowance;
@@ -74,8 +74,6 @@ pub(crate) struct Executor {
     pub(super) limits: Expectations,
     /// Set to true to stop execution. No step starts after that.
     stop: watch::Sender<bool>,
-    /// The highest node id that a step may name.
-    last_node: u8,
     records: Mutex<ExecutionRecords>,
 }
 
@@ -150,7 +148,6 @@ impl Executor {
         let earlier = lab.nodes.iter().filter(|_| lab.existing.is_some());
         Self {
             begin_us: lab.timeline_now_us(),
-            last_node: plan.last_node(),
             addresses: Vec::new(),
             monitors: None,
             cpu_meter: None,
@@ -330,20 +327,18 @@ impl Executor {
             waited = due => waited,
         };
 
-        let _activity = waited.is_ok().then(|| self.lab.progress.begin(step.text()));
+        let _activity = waited
+            .is_ok()
+            .then(|| self.lab.progress.begin(step.text().to_string()));
         let _running = waited.is_ok().then(|| RunningStep::start(self));
-        let (mut line, effect) = match waited {
-            Ok(resolved) => match step.exec_command() {
-                Some(command) => tokio::select! {
-                    line = self.run_program(&step, command) => (line, ObservedEffect::Certain),
-                    // Leftover processes are killed when the run ends.
-                    () = self.stopped() => return,
-                },
-                None => self.run_action(&resolved).await,
-            },
-            Err(why) => self.record_failure(&step, why),
+        let outcome = match waited {
+            Ok(resolved) => self.run_action(resolved).await,
+            Err(why) => Some(self.record_failure(&step, why)),
         };
-        if action::healed_step(&step.do_).is_none() && line.do_ != action::WAIT {
+        let Some((mut line, effect)) = outcome else {
+            return;
+        };
+        if step.fault().is_some() {
             line.do_ = step.text();
         }
         self.show(&line);
@@ -358,9 +353,9 @@ impl Executor {
 
     /// Adds an executed action to the case's progress.
     pub(super) fn show(&self, line: &ScheduleLine) {
-        let text = match (line.ok, action::exec_command(&line.do_)) {
-            (true, None) if line.do_ == action::WAIT => return,
-            (true, None) => line.resolved.clone(),
+        let text = match (line.ok, line.do_.command()) {
+            (true, None) if line.do_.is_wait() => return,
+            (true, None) => line.resolved.to_string(),
             (_, Some(_)) => format!("{}: {}", line.resolved, line.text),
             (false, None) => format!("{} failed: {}", line.resolved, line.text),
         };
@@ -572,35 +567,43 @@ impl Executor {
         line
     }
 
-    /// Runs the action of a `do` step.
-    async fn run_action(&self, step: &PlannedStep) -> (ScheduleLine, ObservedEffect) {
-        let Some(other) = action::healed_step(&step.do_) else {
-            return self.send_step_with_retries(step).await;
+    /// Runs the action of a step whose targets are resolved. Returns `None` if a stop has ended its
+    /// program, whose processes are killed when the run ends.
+    async fn run_action(&self, mut step: PlannedStep) -> Option<(ScheduleLine, ObservedEffect)> {
+        if let Err(reason) = self.resolve_healed_step(&mut step) {
+            return Some(self.record_failure(&step, reason));
+        }
+
+        let line = match &step.action {
+            Action::Fault(parsed) => return Some(self.send_with_retries(&step, parsed).await),
+            Action::Exec(command) => tokio::select! {
+                line = self.run_program(&step, command) => line,
+                () = self.stopped() => return None,
+            },
+            _ => self.schedule_line(&step, true, "done".to_owned()),
+        };
+        Some((line, ObservedEffect::Certain))
+    }
+
+    /// Replaces `heal step ID` by the action that heals the fault of that step.
+    fn resolve_healed_step(&self, step: &mut PlannedStep) -> Result<(), String> {
+        let Action::HealStep(other) = &step.action else {
+            return Ok(());
         };
         let fault = self.records().fault_ids.get(other).cloned();
-        let Some(fault) = fault else {
-            return self.record_failure(step, format!("step {other} injected no network fault"));
-        };
-        let do_ = format!("heal {fault}");
-        let resolved = PlannedStep {
-            do_,
-            ..step.clone()
-        };
-        self.send_step_with_retries(&resolved).await
+        let fault = fault.ok_or_else(|| format!("step {other} injected no network fault"))?;
+
+        let changed = step.set_action(format!("heal {fault}").into(), step.options.clone());
+        changed.map_err(|failure| failure.cause)
     }
 
     /// Sends the step's request to the supervisor, and retries transient failures for a limited
     /// time.
-    async fn send_step_with_retries(&self, step: &PlannedStep) -> (ScheduleLine, ObservedEffect) {
-        let parsed = match step.parse_action(self.last_node) {
-            Ok(Some(parsed)) => parsed,
-            Ok(None) => {
-                let line = self.schedule_line(step, true, "done".to_owned());
-                return (line, ObservedEffect::Certain);
-            }
-            Err(failure) => return self.record_failure(step, failure.cause),
-        };
-
+    async fn send_with_retries(
+        &self,
+        step: &PlannedStep,
+        parsed: &ParsedStep,
+    ) -> (ScheduleLine, ObservedEffect) {
         let due_us = self.lab.timeline_now_us();
         if let Some(cluster) = &self.lab.cluster {
             cluster.await_returning_nodes().await;
@@ -609,7 +612,7 @@ impl Executor {
         let first_us = self.lab.timeline_now_us();
         loop {
             let t_us = self.lab.timeline_now_us();
-            match self.send(&parsed).await {
+            match self.send(parsed).await {
                 Ok(summary) => {
                     self.note_upgrade(&parsed.request, true).await;
                     let mut records = self.records();
@@ -692,8 +695,8 @@ impl Executor {
         };
         match request {
             ScopedRequest::Send(request) => {
-                let response: Value = self.lab.call(Request::Fault(*request)).await?;
-                Ok(StepSummary::from_response(parsed, &response))
+                let response = self.lab.call(Request::Fault(*request)).await?;
+                Ok(StepSummary::from_response(parsed, response))
             }
             ScopedRequest::Heal(ids) => {
                 for id in &ids {

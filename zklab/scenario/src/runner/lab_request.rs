@@ -156,9 +156,9 @@ impl Plan {
         let _ = private::resolve(&mut all);
 
         for (_, parsed) in self.parsed_steps() {
-            if let FaultRequest::Restart(restart) = parsed.request {
-                all.config.extend(restart.changes.set);
-                all.jvm.extend(restart.changes.jvm);
+            if let FaultRequest::Restart(restart) = &parsed.request {
+                all.config.extend_from_slice(&restart.changes.set);
+                all.jvm.extend_from_slice(&restart.changes.jvm);
             }
         }
         all
@@ -184,7 +184,7 @@ impl Plan {
         // The canaries provide the timing, and polling would load the servers that they measure.
         request.polls_slowly = self.canaries.is_some();
 
-        if self.steps.iter().any(|step| step.exec_command().is_some()) {
+        if self.has_commands() {
             request.allow_long_sessions();
         }
         Ok(request)

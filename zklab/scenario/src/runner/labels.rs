@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use zklab_base::event::Role;
 use zklab_base::id::{NodeId, VotingRole};
 use zklab_ensemble::cluster::status::{NodeState, NodeStatus};
-use zklab_ensemble::fault::label::{Label, replace_names};
+use zklab_ensemble::fault::label::Label;
 
 /// The targets of the labels that the steps have used so far.
 #[derive(Debug, Default)]
@@ -21,16 +21,16 @@ pub(super) struct LabelTable {
 }
 
 impl LabelTable {
-    /// Returns an action with names in place of its labels, or `None` if no node fits one of them.
+    /// Returns the target of each label among a step's names, or `None` if no node fits one of them.
     pub(super) fn resolve(
         &mut self,
-        action: &str,
+        names: &[String],
         apps: &[String],
         nodes: &[NodeStatus],
         leader: Option<NodeId>,
-    ) -> Option<String> {
+    ) -> Option<BTreeMap<String, String>> {
         // The leader comes first, because it may take its node from another label of this action.
-        let mut labels = Label::all_in(action, apps);
+        let mut labels = Vec::from_iter(names.iter().filter_map(|name| Label::parse(name, apps)));
         labels.sort_by_key(|label| !matches!(label, Label::Node(_, Some(Role::Leader))));
 
         let mut chosen = BTreeMap::new();
@@ -49,12 +49,14 @@ impl LabelTable {
             chosen.insert(name, node);
         }
 
-        Some(replace_names(action, |name| {
-            match Label::parse(name, apps)? {
-                Label::Node(name, _) => chosen.get(name).map(NodeId::to_string),
-                Label::App(name) => Some(self.app(name)),
-            }
-        }))
+        let target_of = |text: &str| match Label::parse(text, apps)? {
+            Label::Node(name, _) => chosen.get(name).map(NodeId::to_string),
+            Label::App(name) => Some(self.app(name)),
+        };
+        let targets = names
+            .iter()
+            .filter_map(|name| Some((name.clone(), target_of(name)?)));
+        Some(targets.collect())
     }
 
     /// Returns the application that has this label.
@@ -127,6 +129,7 @@ fn assign<T: PartialEq>(targets: &mut BTreeMap<String, T>, label: &str, target: 
 #[cfg(test)]
 mod tests {
     use zkd_proto::prng::Prng;
+    use zklab_ensemble::fault::label::replace_names;
 
     use super::*;
 
@@ -144,9 +147,11 @@ mod tests {
         };
         let apps = ["a", "b", "c"].map(str::to_owned);
         let leader = NodeId::of_sid(leader.cast_signed());
-        table
-            .resolve(action, &apps, &[1, 2, 3].map(node), leader)
-            .unwrap()
+        let names = Vec::from_iter(action.split([' ', ':']).map(str::to_owned));
+        let targets = table
+            .resolve(&names, &apps, &[1, 2, 3].map(node), leader)
+            .unwrap();
+        replace_names(action, |name| targets.get(name).cloned())
     }
 
     #[test]

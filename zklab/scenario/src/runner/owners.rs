@@ -6,14 +6,15 @@ use tokio::time::{sleep, timeout};
 use zklab_base::error::{Exit, LabError};
 use zklab_base::event::LabEvent;
 use zklab_base::event::owner::OwnerChange;
-use zklab_ensemble::fault::owner::{self, OwnerReport};
+use zklab_ensemble::fault::owner::OwnerReport;
+use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::observe::ownership::{changes_by_path, gaps, is_selected};
 use zklab_ensemble::supervisor::command_log::AppPresence;
 use zklab_ensemble::supervisor::protocol::Request;
 
 use super::executor::Executor;
 use crate::plan::PlannedStep;
-use crate::spec::action;
+use crate::spec::action::Action;
 use crate::spec::expect::{NO_OWNER_MAX, render_measured};
 
 /// Time for which a step waits for an owner. An application may have to start first, or a session
@@ -42,29 +43,42 @@ impl Executor {
         step: &PlannedStep,
     ) -> Result<PlannedStep, String> {
         let mut step = step.clone();
-        if let Some((path, label)) = action::awaited_owner(&step.do_) {
-            self.await_next_owner(path, label).await?;
-            action::WAIT.clone_into(&mut step.do_);
-        } else if let Some((name, lock)) = action::awaited_app(&step.do_) {
-            self.await_app(name, lock).await?;
-            action::WAIT.clone_into(&mut step.do_);
-        } else if step.has_labels() {
-            step.do_ = self.resolve_labels(&step).await?;
+        match &step.action {
+            Action::WaitOwner { path, label } => {
+                self.await_next_owner(path, label.as_deref()).await?;
+                step.clear_action();
+            }
+            Action::WaitApp { name, lock } => {
+                self.await_app(name, lock.as_deref()).await?;
+                step.clear_action();
+            }
+            Action::Fault(_) => {
+                self.resolve_labels(&mut step).await?;
+                self.resolve_owner(&mut step).await?;
+            }
+            Action::HealStep(_) | Action::Exec(_) | Action::Wait(_) => {}
         }
-        self.with_resolved_owner(&step).await
+        Ok(step)
     }
 
-    async fn resolve_labels(&self, step: &PlannedStep) -> Result<String, String> {
+    /// Replaces the step's labels by names, once a node fits each of them.
+    async fn resolve_labels(&self, step: &mut PlannedStep) -> Result<(), String> {
+        if !step.has_labels() {
+            return Ok(());
+        }
+
+        let names = step.target_names();
         let begin_us = self.lab.timeline_now_us();
         loop {
             let status = self.lab.status().await.map_err(|failure| failure.cause)?;
             let apps = &step.options.apps;
-            let named =
-                self.records()
-                    .labels
-                    .resolve(&step.do_, apps, &status.nodes, status.leader);
-            if let Some(named) = named {
-                return Ok(named);
+            let targets = self
+                .records()
+                .labels
+                .resolve(&names, apps, &status.nodes, status.leader);
+            if let Some(targets) = targets {
+                step.rename_targets(|name| targets.get(name).cloned());
+                return Ok(());
             }
 
             let timeout = if step.optional {
@@ -75,7 +89,7 @@ impl Executor {
             if self.has_stalled(begin_us, timeout).await {
                 return Err(format!(
                     "no nodes currently match the labels of {:?}",
-                    step.do_
+                    step.written
                 ));
             }
             sleep(POLL_INTERVAL).await;
@@ -136,26 +150,23 @@ impl Executor {
         }
     }
 
-    /// Returns the step with the name of the application that `owner PATH` selects, once there is
-    /// one.
-    async fn with_resolved_owner(&self, step: &PlannedStep) -> Result<PlannedStep, String> {
-        let Some(path) = step.owner_path() else {
-            return Ok(step.clone());
+    /// Replaces the step's `owner PATH` by the application that it selects, once there is one.
+    async fn resolve_owner(&self, step: &mut PlannedStep) -> Result<(), String> {
+        let Some(fault) = step.fault() else {
+            return Ok(());
         };
-        let words = Vec::from_iter(step.do_.split_whitespace());
+        let Some(path) = fault.owner_path.clone() else {
+            return Ok(());
+        };
+        let may_have_exited = matches!(fault.request, FaultRequest::Start(_));
 
         let begin_us = self.lab.timeline_now_us();
         loop {
-            let named = self.find_owner(path).await.and_then(|report| {
-                let app = report.application(words[0] == "start")?;
-                Ok(owner::substitute(&words, app).join(" "))
-            });
-            match named {
-                Ok(do_) => {
-                    return Ok(PlannedStep {
-                        do_,
-                        ..step.clone()
-                    });
+            let report = self.find_owner(&path).await;
+            match report.and_then(|report| report.application(may_have_exited).map(str::to_owned)) {
+                Ok(app) => {
+                    step.set_owner(&app);
+                    return Ok(());
                 }
                 Err(failure) if failure.exit != Exit::Missed => return Err(failure.cause),
                 Err(failure) if self.has_timed_out(begin_us, OWNER_TIMEOUT) => {

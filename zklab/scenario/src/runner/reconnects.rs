@@ -5,7 +5,8 @@
 
 use std::fs;
 
-use zklab_ensemble::fault::owner;
+use zklab_ensemble::fault::owner::OWNER;
+use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::supervisor::protocol::{LabInfo, UpRequest};
 
 use super::Case;
@@ -18,12 +19,6 @@ use crate::spec::LEADER_GAP_KEY as KEY;
 /// the user has not chosen a value. The rotation's `election` disconnects the clients itself.
 fn is_needed(case: &Case, options: Option<&TestOptions>) -> bool {
     let plan = &case.plan;
-    let may_hit_leader = |step: &PlannedStep| {
-        let words = Vec::from_iter(step.do_.split_whitespace());
-        step.exec_command().is_none()
-            && !matches!(words[..], [_, owner::OWNER, ..])
-            && !matches!(words[..], [_, name] if plan.setup.apps.iter().any(|app| app.name == name))
-    };
     let has_faults = match options.and_then(|options| options.rotation.as_ref()) {
         Some(rotation) => rotation.faults.contains(&ApplicationFault::KillLeader),
         None => plan.steps.iter().any(may_hit_leader),
@@ -33,6 +28,21 @@ fn is_needed(case: &Case, options: Option<&TestOptions>) -> bool {
         && plan.total_nodes() > 1
         && case.servers.server.has_feed()
         && plan.setup.settings.config.iter().all(|(key, _)| key != KEY)
+}
+
+/// Returns true for a fault that is not confined to applications or their requests.
+fn may_hit_leader(step: &PlannedStep) -> bool {
+    let Some(fault) = step.fault() else {
+        return false;
+    };
+    if fault.request.properties().is_undo || matches!(fault.request, FaultRequest::Client(_)) {
+        return false;
+    }
+
+    let targets = step.target_names();
+    let is_app =
+        |name: &String| name == OWNER || step.options.has_app(name.trim_start_matches('@'));
+    targets.is_empty() || !targets.iter().all(is_app)
 }
 
 /// Adds the setting to the request that starts the case's lab, if the case needs it.
@@ -60,4 +70,30 @@ pub(super) fn note(case: &Case, options: &TestOptions, info: &LabInfo) -> Option
              Apache, start it with --set {KEY}=0"
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use zklab_ensemble::fault::step::StepOptions;
+
+    use super::*;
+
+    #[test]
+    fn only_the_targets_decide_whether_a_step_may_hit_the_leader() {
+        let options = StepOptions {
+            apps: vec!["web".to_owned(), "db".to_owned()],
+            ..StepOptions::default()
+        };
+        let of_apps = "pause web; pause web for 300ms; kill web db; kill @web; kill owner /lock; \
+            isolate web style jam; expire app web; wait 1s; wait app web; heal; exec true";
+        let of_servers = "pause leader; pause n1 for 300ms; kill leader@A; partition halves; \
+            cut web:n1; drop ACK; add";
+
+        for (actions, expected) in [(of_apps, false), (of_servers, true)] {
+            for action in actions.split("; ") {
+                let step = PlannedStep::parse(String::new(), action.into(), options.clone());
+                assert_eq!(may_hit_leader(&step.unwrap()), expected, "{action}");
+            }
+        }
+    }
 }

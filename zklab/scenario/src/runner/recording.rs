@@ -17,7 +17,6 @@ use crate::artifacts::RunDir;
 use crate::artifacts::availability::{self, Availability};
 use crate::artifacts::facts::{self, LabPlace, RunFacts, RunSetup};
 use crate::artifacts::record::RunRecord;
-use crate::spec::action;
 use crate::spec::checks::AVAILABILITY;
 use crate::verdict;
 
@@ -59,7 +58,7 @@ pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
         has_relay: relay::is_needed(plan),
         has_workload_faults: false,
         has_applications: !plan.setup.apps.is_empty(),
-        has_step_commands: plan.steps.iter().any(|step| step.exec_command().is_some()),
+        has_step_commands: plan.has_commands(),
         has_test_command: case.subject.is_some(),
         has_imported_data: plan.setup.from.is_some() && place == LabPlace::Own,
     };
@@ -216,8 +215,8 @@ fn record_steps(
     let done = records
         .schedule
         .iter()
-        .filter(|line| line.ok && line.do_ != action::WAIT);
-    record.story = done.map(|line| line.resolved.clone()).collect();
+        .filter(|line| line.ok && !line.do_.is_wait());
+    record.story = done.map(|line| line.resolved.to_string()).collect();
     record.programs = records
         .facts
         .steps

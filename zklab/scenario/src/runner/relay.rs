@@ -25,14 +25,12 @@ use crate::plan::Plan;
 const MONITOR_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the client faults of the plan's steps.
-fn client_faults(plan: &Plan) -> impl Iterator<Item = ClientFault> {
-    let steps = plan.steps.iter();
-    steps.filter_map(
-        |step| match step.parse_action(plan.last_node()).ok()??.request {
+fn client_faults(plan: &Plan) -> impl Iterator<Item = &ClientFault> {
+    plan.parsed_steps()
+        .filter_map(|(_, parsed)| match &parsed.request {
             FaultRequest::Client(ClientRequest::Inject { fault, .. }) => Some(fault),
             _ => None,
-        },
-    )
+        })
 }
 
 /// Returns true if the plan asks for the relay or has a client fault.
@@ -42,13 +40,7 @@ pub(super) fn is_needed(plan: &Plan) -> bool {
 
 /// Returns true if the case has clients other than the lab's own.
 fn has_programs(case: &Case, info: &LabInfo) -> bool {
-    case.subject.is_some()
-        || !info.apps.is_empty()
-        || case
-            .plan
-            .steps
-            .iter()
-            .any(|step| step.exec_command().is_some())
+    case.subject.is_some() || !info.apps.is_empty() || case.plan.has_commands()
 }
 
 /// Returns true if a client fault of the plan is meant for the workload.

@@ -8,7 +8,6 @@ use zklab_ensemble::observe::ownership::is_selected;
 
 use super::executor::Executor;
 use super::owners::{POLL_INTERVAL, successor_timeout};
-use crate::plan::PlannedStep;
 use crate::spec::expect::{NO_OWNER_MAX, TAKEOVER_MAX};
 
 /// Time for which a fault stays after a takeover that has a limit, in microseconds. A lock passes
@@ -27,7 +26,11 @@ impl Executor {
     /// for these, because a znode that registers a member never gets a successor.
     fn contended_owners(&self) -> Vec<(&str, u64)> {
         let limits = self.limits.times_by_path(TAKEOVER_MAX).iter();
-        let in_steps = self.plan.steps.iter().filter_map(PlannedStep::owner_path);
+        let in_steps = self
+            .plan
+            .steps
+            .iter()
+            .filter_map(|step| step.fault()?.owner_path.as_deref());
         (limits.map(|(path, us)| (path.as_str(), *us)))
             .chain(in_steps.map(|path| (path, 0)))
             .collect()

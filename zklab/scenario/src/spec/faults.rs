@@ -6,6 +6,7 @@ use zklab_ensemble::fault::link_settings::random_link_settings;
 use zklab_ensemble::fault::step;
 use zklab_ensemble::fault::step::StepOptions;
 
+use super::action::WrittenAction;
 use super::reader::{Section, Value};
 use super::{RandomFaultSpec, action, bounded_choice, error_at};
 
@@ -109,7 +110,7 @@ fn validate_random_fault(
     model: &RandomFaultSpec,
     node_count: u8,
 ) -> Result<(), LabError> {
-    let takes_target = |text: &String| action::action_with_placeholder(model, text) != *text;
+    let takes_target = |text: &String| action::action_with_placeholder(model, text) != text.into();
     if let Some(on) = section.get("on")
         && model.kind == "partition"
         && !model.do_.iter().any(takes_target)
@@ -133,7 +134,8 @@ fn validate_random_fault(
                 style: style.cloned(),
                 ..StepOptions::default()
             };
-            step::parse(&text, &options, node_count).map_err(|error| error_at(&item, error))?;
+            text.parse(&options, node_count)
+                .map_err(|error| error_at(&item, error))?;
         }
     }
     Ok(())
@@ -147,7 +149,7 @@ fn parse_actions(section: &Section<'_>) -> Result<Vec<String>, LabError> {
         return Ok(actions);
     };
     let modes = value.each_one_of(&["process", "host"])?;
-    let is_kill = |text: &String| text.split_whitespace().next() == Some("kill");
+    let is_kill = |text: &String| WrittenAction::from(text).is_kill();
     if !actions.iter().any(is_kill) {
         return Err(value.error("\"as\" applies only to a fault whose \"do\" includes kill"));
     }

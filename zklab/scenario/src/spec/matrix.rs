@@ -225,7 +225,7 @@ then.kill = { lab = { observers = 1 }, step = [{ do = "kill {target}" }] }
         assert_eq!(stems("all").len(), 4);
         let first = Scenario::parse("x.toml", TEXT).unwrap();
         assert_eq!(
-            (first.steps.len(), &*first.steps[0].do_[0]),
+            (first.steps.len(), &*first.steps[0].do_[0].to_string()),
             (1, "pause n2")
         );
     }
@@ -234,7 +234,11 @@ then.kill = { lab = { observers = 1 }, step = [{ do = "kill {target}" }] }
     fn tables_are_merged_and_strings_are_substituted() {
         let variant = &select(TEXT, "first,kill").unwrap()[0];
         let plan = Plan::from_scenario(variant, HexSeed(1)).unwrap();
-        let steps: Vec<&str> = plan.steps.iter().map(|step| &*step.do_).collect();
+        let steps: Vec<String> = plan
+            .steps
+            .iter()
+            .map(|step| step.written.to_string())
+            .collect();
         assert_eq!(steps, ["pause n1", "kill n1"]);
         assert_eq!((plan.nodes, plan.observers), (3, 1));
     }

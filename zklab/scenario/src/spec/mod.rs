@@ -4,7 +4,7 @@
 //! Parsing has no side effects. All errors in a file are reported here with their line, before a
 //! lab is created: unknown keys, units, nodes, roles and kinds, and references to unknown steps.
 
-pub(crate) mod action;
+pub mod action;
 pub(crate) mod ast;
 pub mod builtin;
 pub(crate) mod canaries;
@@ -34,12 +34,11 @@ use std::path::Path;
 
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
-use zklab_ensemble::fault::members::is_add_step;
-use zklab_ensemble::fault::step;
 use zklab_ensemble::fault::step::StepOptions;
 use zklab_ensemble::load::canaries::CanaryConfig;
 use zklab_ensemble::load::{ClientKind, OpMix};
 
+use self::action::{Action, WrittenAction};
 use self::ast::Table;
 use self::condition::{AfterTrigger, WhenCondition};
 use self::expect::{EnabledChecks, Expectations};
@@ -131,7 +130,7 @@ pub struct UnresolvedStep {
     /// Names of the applications that the step may refer to.
     pub apps: Vec<String>,
     /// Candidate actions; the seed picks one.
-    pub do_: Vec<String>,
+    pub do_: Vec<WrittenAction>,
     /// For `kill`: candidate failure modes, `process` or `host`.
     pub as_: Vec<String>,
     /// For partitions: candidate styles.
@@ -373,9 +372,7 @@ impl Scenario {
     /// Returns true if a step, a random fault or a link profile requires emulated links.
     #[must_use]
     pub fn needs_links(&self) -> bool {
-        let needs_links = |text: &str, options: &StepOptions| {
-            step::parse(text, options, u8::MAX).is_ok_and(|parsed| parsed.needs.links)
-        };
+        let needs_links = |text: &WrittenAction, options: &StepOptions| matches!(text.parse(options, u8::MAX), Ok(Action::Fault(fault)) if fault.needs.links);
         let any_step = self.steps.iter().any(|step| {
             let options = step.representative_options();
             step.as_.iter().any(|mode| mode == "host")
@@ -514,8 +511,7 @@ fn parse_steps(
         if !ids.insert(step.id.clone()) {
             return Err(section.error(format!("duplicate step id {:?}", step.id)));
         }
-        node_count =
-            node_count.saturating_add(step.do_.iter().any(|text| is_add_step(text)).into());
+        node_count = node_count.saturating_add(step.do_.iter().any(WrittenAction::is_add).into());
         steps.push(step);
     }
 
@@ -540,7 +536,7 @@ fn parse_steps(
 /// The candidate actions of a step, with their source value and the step's `when` trigger.
 struct StepActions<'a> {
     value: Value<'a>,
-    texts: Vec<String>,
+    texts: Vec<WrittenAction>,
     /// Whether the actions run programs instead of injecting faults.
     are_programs: bool,
     /// The values for `repeat` and `every` that are a part of the action.
@@ -561,10 +557,12 @@ fn parse_actions<'a>(section: &Section<'a>, apps: &[String]) -> Result<StepActio
     }
 
     let value = section.require("do")?;
-    let mut words = value.texts()?;
+    let mut words = Vec::new();
     let mut repetition = None;
-    for (item, text) in value.items().iter().zip(&mut words) {
-        repetition = repetition.or(step_keys::normalize_action(section, item, text, apps)?);
+    for (item, text) in value.items().iter().zip(value.texts()?) {
+        let (written, repeated) = step_keys::normalize_action(section, item, &text, apps)?;
+        words.push(written);
+        repetition = repetition.or(repeated);
     }
     let has_repeat = section.get("repeat").or(section.get("every")).is_some();
     if repetition.is_some() && (has_repeat || words.len() > 1) {
@@ -575,7 +573,7 @@ fn parse_actions<'a>(section: &Section<'a>, apps: &[String]) -> Result<StepActio
 
     let mut add = |word: &str| {
         for text in &mut words {
-            *text = format!("{text} {word}");
+            text.append(word);
         }
     };
     for (key, word) in [("lose_unsynced", "lose-unsynced"), ("torn", "torn")] {
@@ -670,7 +668,9 @@ fn parse_step(
 }
 
 /// Returns the `exec` value of a step and its commands as plan actions, or `None` for a fault step.
-fn parse_exec<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String>)>, LabError> {
+fn parse_exec<'a>(
+    section: &Section<'a>,
+) -> Result<Option<(Value<'a>, Vec<WrittenAction>)>, LabError> {
     let Some(exec) = section.get("exec") else {
         return match section.get("within") {
             Some(within) => Err(within
@@ -702,7 +702,7 @@ fn parse_exec<'a>(section: &Section<'a>) -> Result<Option<(Value<'a>, Vec<String
         .iter()
         .map(|text| private::read_command(text, exec.file()));
     let words = commands
-        .map(|command| action::exec_action(&command))
+        .map(|command| WrittenAction::of_command(&command))
         .collect();
     Ok(Some((exec, words)))
 }

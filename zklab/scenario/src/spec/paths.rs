@@ -4,7 +4,8 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
 use zklab_ensemble::fault::LinkProfile;
-use zklab_ensemble::fault::options::{path_to_word, word_to_path};
+
+use super::action::WrittenAction;
 
 /// Directory with the copies of these files, beside the `scenario.toml` of a run directory.
 pub(crate) const SAVED_FILES_DIR: &str = "lab-files";
@@ -51,34 +52,12 @@ pub(crate) fn map_server_path(server: &str, replace: impl Fn(&str) -> String) ->
 }
 
 /// Like [`locate`], for each file that a step's action names.
-pub(super) fn locate_in_step(scenario: &str, action: &str) -> String {
-    let Ok(action) = map_step_files::<Infallible>(action, |option, path| {
+pub(super) fn locate_in_step(scenario: &str, action: &WrittenAction) -> WrittenAction {
+    let Ok(action) = action.map_files::<Infallible>(|option, path| {
         Ok(match option {
             "server" => locate_server(scenario, path),
             _ => locate(scenario, path),
         })
     });
     action
-}
-
-/// Returns an action with each file replaced. `replace` gets the option's name and its value.
-pub(crate) fn map_step_files<E>(
-    action: &str,
-    mut replace: impl FnMut(&str, &str) -> Result<String, E>,
-) -> Result<String, E> {
-    let words = Vec::from_iter(action.split(' '));
-    let mut replaced = vec![words[0].to_owned()];
-    for (option, value) in words.iter().zip(&words[1..]) {
-        let is_file = match (words[0], *option) {
-            ("link", "profile") => !LinkProfile::is_built_in(value),
-            ("link", "trace") | ("restart" | "add", "server") => true,
-            _ => false,
-        };
-        replaced.push(if is_file {
-            path_to_word(&replace(option, &word_to_path(value))?)
-        } else {
-            (*value).to_owned()
-        });
-    }
-    Ok(replaced.join(" "))
 }

@@ -9,11 +9,12 @@ use std::path::Path;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_ensemble::cluster::apps::AppRequest;
 use zklab_ensemble::fault::options::{path_to_word, word_to_path};
-use zklab_ensemble::node::secrets::{HIDDEN, conceal_action, conceal_command};
+use zklab_ensemble::node::secrets::{HIDDEN, conceal_command};
 use zklab_ensemble::node::{Settings, private_files};
 
+use super::action::WrittenAction;
+use super::paths;
 use super::shell_variables::replace_assigned_values;
-use super::{action, paths};
 
 /// Directory in a run directory that has imported data, keys and passwords.
 pub(crate) const PRIVATE_DIR: &str = "lab-files/private";
@@ -79,10 +80,16 @@ impl<'a> PrivateFiles<'a> {
     }
 
     /// Saves the private values of a step's action, and returns the action that refers to them.
-    pub(crate) fn save_action(&mut self, text: &str, owner: &str) -> Result<String, LabError> {
-        match action::exec_command(text) {
-            Some(command) => Ok(action::exec_action(&self.save_variables(command, owner)?)),
-            None => change_in_action(text, |settings| self.save_settings(settings, owner)),
+    pub(crate) fn save_action(
+        &mut self,
+        action: &WrittenAction,
+        owner: &str,
+    ) -> Result<WrittenAction, LabError> {
+        match action.command() {
+            Some(command) => Ok(WrittenAction::of_command(
+                &self.save_variables(command, owner)?,
+            )),
+            None => action.map_settings(|settings| self.save_settings(settings, owner)),
         }
     }
 
@@ -175,10 +182,10 @@ pub(crate) fn conceal_variables(command: &str) -> String {
 }
 
 /// Returns the action of a step as it may be published.
-pub(crate) fn shown_action(text: &str) -> String {
-    match action::exec_command(text) {
-        Some(command) => action::exec_action(&conceal_variables(command)),
-        None => conceal_action(text),
+pub(crate) fn shown_action(action: &WrittenAction) -> WrittenAction {
+    match action.command() {
+        Some(command) => WrittenAction::of_command(&conceal_variables(command)),
+        None => action.without_secret_settings(),
     }
 }
 
@@ -189,37 +196,6 @@ pub(crate) fn shown_command(app: &AppRequest) -> String {
     } else {
         conceal_variables(&app.command)
     }
-}
-
-/// Applies `change` to each setting and JVM flag that a step's action sets, and returns the new
-/// action.
-pub(crate) fn change_in_action(
-    action: &str,
-    mut change: impl FnMut(&mut Settings) -> Result<(), LabError>,
-) -> Result<String, LabError> {
-    let mut words = Vec::from_iter(action.split(' ').map(str::to_owned));
-    if words[0] != "restart" {
-        return Ok(action.to_owned());
-    }
-
-    for index in 1..words.len() {
-        let entry = word_to_path(&words[index]);
-        let mut settings = Settings::default();
-        match (words[index - 1].as_str(), entry.split_once('=')) {
-            ("set", Some((key, value))) => {
-                settings.config.push((key.to_owned(), value.to_owned()));
-                change(&mut settings)?;
-                words[index] = path_to_word(&format!("{key}={}", settings.config[0].1));
-            }
-            ("jvm", _) => {
-                settings.jvm.push(words[index].clone());
-                change(&mut settings)?;
-                words[index] = settings.jvm.remove(0);
-            }
-            _ => {}
-        }
-    }
-    Ok(words.join(" "))
 }
 
 /// Returns true if a value names a file in a run's private directory, and the run was published

@@ -122,7 +122,7 @@ impl LabSetup {
     }
 
     /// Returns the application names, which steps may use like node names.
-    pub(crate) fn app_names(&self) -> Vec<String> {
+    pub fn app_names(&self) -> Vec<String> {
         self.apps.iter().map(|app| app.name.clone()).collect()
     }
 

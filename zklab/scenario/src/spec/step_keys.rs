@@ -4,13 +4,12 @@
 
 use zklab_base::error::LabError;
 use zklab_base::event::fault_kind::FaultGroup;
-use zklab_ensemble::fault::heal::is_heal_target;
+use zklab_ensemble::fault::heal::{HealRequest, is_heal_target};
 use zklab_ensemble::fault::request::FaultRequest;
-use zklab_ensemble::fault::step::{self, StepOptions};
-use zklab_ensemble::fault::syntax::to_step;
 
+use super::action::{Action, WrittenAction};
 use super::reader::{Section, SourceFile, Value};
-use super::{UnresolvedStep, action, error_at, paths, private};
+use super::{UnresolvedStep, error_at, paths, private};
 
 /// The keys that are options of an action, each with its keyword in the action's text.
 const OPTION_KEYS: [(&str, &str); 11] = [
@@ -27,27 +26,23 @@ const OPTION_KEYS: [(&str, &str); 11] = [
     ("zxid", "zxid"),
 ];
 
-const WAIT_HINT: &str = "to wait for some time, write `do = \"wait 5s\"`; other forms are \
-    `wait owner PATH` and `wait app NAME [LOCK]`";
-
-/// Converts an action to step syntax, and checks it against the step's keys. Returns its number of
-/// repetitions and the pause between them, if it has any.
+/// Converts an action to step syntax, and checks it against the step's keys. Also returns its number
+/// of repetitions and the pause between them, if it has any.
 pub(super) fn normalize_action(
     section: &Section<'_>,
     item: &Value<'_>,
-    text: &mut String,
+    text: &str,
     apps: &[String],
-) -> Result<Option<(u64, u64)>, LabError> {
-    *text = to_step(text, apps).map_err(|wrong| error_at(item, wrong))?;
-    *text = paths::locate_in_step(item.file(), text);
-    *text = private::change_in_action(text, |settings| private::locate(settings, item.file()))?;
-    let mut repetition = None;
-    if text.split(' ').next() == Some("kill-leader") {
-        let kills = action::expand_kill_leader(text).map_err(|wrong| error_at(item, wrong))?;
-        (*text, repetition) = (kills.action, kills.repetition);
-    }
-    check_option_keys(section, text)?;
-    Ok(repetition)
+) -> Result<(WrittenAction, Option<(u64, u64)>), LabError> {
+    let normalized = WrittenAction::normalize(text, apps).map_err(|error| error_at(item, error))?;
+    let located = paths::locate_in_step(item.file(), &normalized);
+    let mut written = located.map_settings(|settings| private::locate(settings, item.file()))?;
+
+    let repetition = written
+        .expand_kill_leader()
+        .map_err(|error| error_at(item, error))?;
+    check_option_keys(section, &written)?;
+    Ok((written, repetition))
 }
 
 /// Validates a step. `actions` is its `do` value, or `None` if the step runs a program.
@@ -64,54 +59,55 @@ pub(super) fn check_step(
     let Some(actions) = actions else {
         return Ok(());
     };
-    for (item, text) in actions.items().iter().zip(&step.do_) {
-        let owner = action::awaited_owner(text).map(|(_, label)| label);
-        let app = action::awaited_app(text).map(|(name, _)| name.strip_prefix('@').or(Some(name)));
-        if let Some(label) = owner.or(app) {
-            let is_selected = |app: &String| label.is_none_or(|label| label == app);
-            if !step.apps.iter().any(is_selected) {
-                let error = item.error(format!("{text:?} matches no application"));
-                return Err(
-                    error.hint("list the applications in lab.apps; a label is one of their names")
-                );
+    for (item, written) in actions.items().iter().zip(&step.do_) {
+        let app = match check_action(section, step, (item, written), node_count)? {
+            Action::WaitOwner { label, .. } => label,
+            Action::WaitApp { name, .. } => {
+                Some(name.strip_prefix('@').unwrap_or(&name).to_owned())
             }
-        } else if let Some(length) = action::wait_us(text) {
-            length.map_err(|why| item.error(why).hint(WAIT_HINT))?;
-        } else if text != action::WAIT {
-            check_action(section, step, (item, text), node_count)?;
+            _ => continue,
+        };
+
+        if !app.map_or(!step.apps.is_empty(), |app| step.apps.contains(&app)) {
+            let error = item.error(format!("{written:?} matches no application"));
+            return Err(
+                error.hint("list the applications in lab.apps; a label is one of their names")
+            );
         }
     }
     Ok(())
 }
 
 /// Rejects the option keys that the parser of the action, as `written` in `do`, cannot reject.
-fn check_option_keys(section: &Section<'_>, written: &str) -> Result<(), LabError> {
-    let words = Vec::from_iter(written.split_whitespace());
+fn check_option_keys(section: &Section<'_>, written: &WrittenAction) -> Result<(), LabError> {
     for (key, keyword) in OPTION_KEYS {
         let Some(value) = section.get(key) else {
             continue;
         };
         let rejected = || value.error(format!("{written:?} does not accept {key:?}"));
-        if words.first() == Some(&action::WAIT) {
-            return Err(rejected().hint(WAIT_HINT));
-        } else if value.is_boolean() && words.first() != Some(&"kill") {
+        if written.is_wait() {
+            return Err(rejected().hint(WrittenAction::WAIT_HINT));
+        } else if value.is_boolean() && !written.is_kill() {
             return Err(rejected());
-        } else if words.contains(&keyword) {
+        } else if written.has_word(keyword) {
             return Err(value.error(format!("{key:?} is also a part of {written:?}")));
         }
     }
     Ok(())
 }
 
-/// Parses an action with each value of `as` and `style`.
+/// Parses an action with each value of `as` and `style`, and returns it with the first ones.
 fn check_action(
     section: &Section<'_>,
     step: &UnresolvedStep,
-    (item, text): (&Value<'_>, &str),
+    (item, written): (&Value<'_>, &WrittenAction),
     node_count: u8,
-) -> Result<(), LabError> {
+) -> Result<Action, LabError> {
     let options = step.representative_options();
-    step::parse(text, &options, node_count).map_err(|wrong| error_at(item, wrong))?;
+    let action = written
+        .parse(&options, node_count)
+        .map_err(|error| error_at(item, error))?;
+
     for key in ["as", "style"] {
         for item in section.get(key).iter().flat_map(Value::items) {
             let mut options = options.clone();
@@ -119,32 +115,35 @@ fn check_action(
                 "as" => options.as_ = Some(item.text()?),
                 _ => options.style = Some(item.text()?),
             }
-            step::parse(text, &options, node_count).map_err(|wrong| error_at(&item, wrong))?;
+            written
+                .parse(&options, node_count)
+                .map_err(|error| error_at(&item, error))?;
         }
     }
-    Ok(())
+    Ok(action)
 }
 
 /// Rejects a `heal` action that names neither a fault nor a step that it can heal.
 pub(super) fn check_heals(source: &SourceFile, steps: &[UnresolvedStep]) -> Result<(), LabError> {
     let ids = Vec::from_iter(steps.iter().map(|step| step.id.as_str()));
     for step in steps {
-        for text in &step.do_ {
-            let error = |cause: String| source.error_at_line(step.line, cause);
-            if let Some(id) = action::healed_step(text) {
-                let Some(other) = steps.iter().find(|other| other.id == id) else {
+        let error = |cause: String| source.error_at_line(step.line, cause);
+        for action in candidate_actions(step) {
+            if let Action::HealStep(id) = &action {
+                let Some(other) = steps.iter().find(|other| other.id == *id) else {
                     return Err(source.unknown(step.line, "step to heal", id, &ids));
                 };
                 if !injects_one_network_fault(other) {
                     let cause = format!("step {id:?} does not inject exactly one network fault");
                     return Err(error(cause).hint("use `for`, `heal` or a group: `heal proc`"));
                 }
-            } else if let ["heal", target] | ["heal", target, "wait"] =
-                Vec::from_iter(text.split_whitespace())[..]
+            } else if let Action::Fault(fault) = &action
+                && let FaultRequest::Heal(HealRequest {
+                    what: Some(target), ..
+                }) = &fault.request
                 && !is_heal_target(target)
-                && target != "wait"
             {
-                let hint = match ids.contains(&target) {
+                let hint = match ids.contains(&target.as_str()) {
                     true => format!("to heal the fault of that step, write `heal step {target}`"),
                     false => format!(
                         "use all, {}, a fault id such as f1, or step ID",
@@ -158,15 +157,21 @@ pub(super) fn check_heals(source: &SourceFile, steps: &[UnresolvedStep]) -> Resu
     Ok(())
 }
 
+/// Returns the actions among which the seed picks, for a step that has been validated.
+fn candidate_actions(step: &UnresolvedStep) -> impl Iterator<Item = Action> {
+    let options = step.representative_options();
+    let candidates = step.do_.iter();
+    candidates.filter_map(move |written| written.parse(&options, u8::MAX).ok())
+}
+
 fn injects_one_network_fault(step: &UnresolvedStep) -> bool {
-    let options: StepOptions = step.representative_options();
-    let is_network_fault = |text: &String| {
-        matches!(
-            step::parse(text, &options, u8::MAX).map(|parsed| parsed.request),
-            Ok(FaultRequest::Withhold(_) | FaultRequest::Partition(_) | FaultRequest::LinkSet(_))
-        )
+    let is_network_fault = |action: Action| {
+        matches!(action, Action::Fault(fault) if matches!(
+            fault.request,
+            FaultRequest::Withhold(_) | FaultRequest::Partition(_) | FaultRequest::LinkSet(_)
+        ))
     };
-    step.repeat.largest() == 1 && step.do_.iter().all(is_network_fault)
+    step.repeat.largest() == 1 && candidate_actions(step).all(is_network_fault)
 }
 
 #[cfg(test)]
@@ -244,7 +249,7 @@ mod tests {
         let scenario = Scenario::parse("x.toml", &text).map_err(|error| error.cause)?;
         let plan = Plan::from_scenario(&scenario, HexSeed(1)).unwrap();
         let steps = plan.steps.iter().map(|step| {
-            let request = step.parse_action(4).unwrap().map(|parsed| parsed.request);
+            let request = step.fault().map(|parsed| &parsed.request);
             let program = step.exec_command().zip(step.options.within_us);
             let triggers = (step.at_us, &step.after, &step.when);
             format!(

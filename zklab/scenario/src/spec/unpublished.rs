@@ -8,10 +8,11 @@ use zklab_base::error::LabError;
 use zklab_ensemble::node::Settings;
 use zklab_ensemble::node::setting_values::ValuePlace;
 
-use super::private::{self, PRIVATE_DIR, change_in_action, is_missing};
+use super::action::WrittenAction;
+use super::private::{self, PRIVATE_DIR, is_missing};
 use super::setup::LabSetup;
 use super::shell_variables::replace_assigned_values;
-use super::{LabModel, LabOverrides, Scenario, action};
+use super::{LabModel, LabOverrides, Scenario};
 
 /// Stands for a value while the entries that have it are removed. No entry can contain it.
 const REMOVED: &str = "\0";
@@ -42,9 +43,9 @@ pub(crate) fn parse_saved(
     let saved = saved.into_inner();
 
     for text in scenario.steps.iter_mut().flat_map(|step| &mut step.do_) {
-        *text = match action::exec_command(text) {
-            Some(command) => action::exec_action(&supply.complete_command(command)?),
-            None => change_in_action(text, |settings| supply.complete_settings(settings))?,
+        *text = match text.command() {
+            Some(command) => WrittenAction::of_command(&supply.complete_command(command)?),
+            None => text.map_settings(|settings| supply.complete_settings(settings))?,
         };
     }
     let setup = &mut scenario.lab.setup;

@@ -18,7 +18,6 @@ use crate::artifacts::facts::{
     LabPlace, ProbeFailure, ProbeKind, ProbeResponse, RunFacts, WriterObstacle,
 };
 use crate::artifacts::omission::Omission;
-use crate::spec::action;
 use crate::spec::checks::AVAILABILITY;
 use crate::spec::expect::ExpectationResult;
 
@@ -353,10 +352,7 @@ fn check_interruptions(seen: &Observations<'_>) -> Checked<Judgment> {
     }
     interruptions.sort();
 
-    let steps = run
-        .schedule
-        .iter()
-        .filter(|line| !line.do_.starts_with(action::WAIT));
+    let steps = run.schedule.iter().filter(|line| !line.do_.is_wait());
     let steps_us = Vec::from_iter(steps.map(|line| line.t_us));
     interruptions.retain(|(at_us, _)| {
         *at_us < clients.during.end

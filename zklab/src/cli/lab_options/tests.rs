@@ -330,7 +330,10 @@ fn files_of_steps_are_found_beside_the_scenario_and_saved() {
 
     let (moved, _dir) = save_and_move(&plan, dir.path());
     let read = |index: usize| {
-        let recorded = moved.steps[index].with_own_files(&plan.steps[index].do_);
+        let recorded = moved.steps[index]
+            .written
+            .complete_recorded(&plan.steps[index].written)
+            .to_string();
         fs::read_to_string(word_to_path(recorded.rsplit(' ').next().unwrap())).unwrap()
     };
     assert_eq!([read(0), read(1)], [PROFILE, "0 10mbit\n"]);

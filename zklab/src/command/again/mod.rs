@@ -62,7 +62,7 @@ pub(super) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, LabEr
     let servers = saved.prepare(context, args.tries > 1)?;
     let mut plan = saved.plan.clone();
     if args.as_it_happened {
-        plan.steps = recorded_steps(&args.run, &plan)?;
+        plan.steps = recorded_steps(context, &args.run, &plan)?;
     }
 
     let attempt = case(plan, servers, saved.net)?;
@@ -133,7 +133,11 @@ fn compare_attempts(
 }
 
 /// Returns the steps that a run actually executed, at their recorded times.
-fn recorded_steps(dir: &Path, plan: &Plan) -> Result<Vec<PlannedStep>, LabError> {
+fn recorded_steps(
+    context: &Context,
+    dir: &Path,
+    plan: &Plan,
+) -> Result<Vec<PlannedStep>, LabError> {
     let file = dir.join("schedule.ndjson");
     let cannot = || format!("cannot read {}", file.display());
     let text = std::fs::read_to_string(&file).doing(cannot)?;
@@ -143,20 +147,27 @@ fn recorded_steps(dir: &Path, plan: &Plan) -> Result<Vec<PlannedStep>, LabError>
         .collect::<Result<Vec<_>, _>>()?;
     let done = lines.iter().filter(|line| line.ok && line.step != "final");
     let first = done.clone().map(|line| line.t_us).min().unwrap_or(0);
-    Ok(done
-        .enumerate()
-        .map(|(index, line)| PlannedStep {
-            id: format!("{}@{}", line.step, index + 1),
-            do_: match plan.steps.iter().find(|step| step.id == line.step) {
-                Some(step) => step.with_own_files(&line.resolved),
-                None => line.resolved.clone(),
-            },
-            options: StepOptions::default(),
-            // Give the clients 200 ms before the first step.
-            at_us: Some(line.t_us - first + 200_000),
-            after: None,
-            when: None,
-            optional: true,
-        })
-        .collect())
+
+    let mut steps = Vec::new();
+    for (index, line) in done.enumerate() {
+        let written = match plan.steps.iter().find(|step| step.id == line.step) {
+            Some(step) => step.written.complete_recorded(&line.resolved),
+            None => line.resolved.clone(),
+        };
+        let options = StepOptions {
+            apps: plan.setup.app_names(),
+            ..StepOptions::default()
+        };
+
+        match PlannedStep::parse(format!("{}@{}", line.step, index + 1), written, options) {
+            Ok(step) => steps.push(PlannedStep {
+                // Give the clients 200 ms before the first step.
+                at_us: Some(line.t_us - first + 200_000),
+                optional: true,
+                ..step
+            }),
+            Err(error) => context.out.warn(&format!("not replayed: {}", error.cause)),
+        }
+    }
+    Ok(steps)
 }

@@ -122,7 +122,7 @@ impl CaseGenerator {
         let seed = HexSeed(self.first_seed.0.wrapping_add(number));
         let mut plan = Plan::from_scenario(&self.scenario, seed)?;
         if let Some(cluster) = &self.cluster {
-            cluster.adapt_plan(&mut plan);
+            cluster.adapt_plan(&mut plan)?;
         }
         Ok(plan)
     }

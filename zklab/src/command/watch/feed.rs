@@ -18,6 +18,7 @@ use zklab_ensemble::cluster::status::Status;
 use zklab_ensemble::fault::step::{StepOptions, parse};
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
+use zklab_ensemble::supervisor::protocol::{FaultReply, FaultResponse};
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::probe::login::Login;
 use zklab_net::probe::session::{Session, SessionError};
@@ -293,31 +294,27 @@ fn request_step(lab: &str, step: &str, nodes: usize) -> Result<String, LabError>
     let parsed = parse(step, &StepOptions::default(), nodes)
         .map_err(|wrong| LabError::usage(wrong.cause))?;
     let mut connection = Connection::open(&RuntimeDir::open()?, lab)?;
-    let response: Option<Value> = connection.call(&Request::Fault(parsed.request), |_| true)?;
-    Ok(summarize(&response.unwrap_or_default()))
+    let response: Option<FaultResponse> =
+        connection.call(&Request::Fault(parsed.request), |_| true)?;
+    Ok(response.map_or_else(
+        || "interrupted".to_owned(),
+        |response| summarize(&response.reply),
+    ))
 }
 
-/// Summarizes the supervisor's response in one line.
-fn summarize(response: &Value) -> String {
-    let nodes = response["nodes"].as_array().into_iter().flatten();
-    let results: Vec<String> = nodes
-        .filter_map(|node| {
-            Some(format!(
-                "{} {}",
-                node["id"].as_str()?,
-                node["text"].as_str()?
-            ))
-        })
-        .collect();
-    if !results.is_empty() {
-        return results.join(" · ");
-    }
-    let healed = response["healed"].as_array().into_iter().flatten();
-    let healed: Vec<&str> = healed.filter_map(Value::as_str).collect();
-    match (response["what"].as_str(), response["done"].as_str()) {
-        (Some(what), Some(done)) => format!("{what}: {done}"),
-        _ if !healed.is_empty() => format!("healed {}", healed.join(" ")),
-        _ if response["healed"].is_array() => "nothing to heal".to_owned(),
+/// Summarizes the supervisor's reply in one line.
+fn summarize(reply: &FaultReply) -> String {
+    match reply {
+        FaultReply::Action(report) if !report.nodes.is_empty() => {
+            let results = report
+                .nodes
+                .iter()
+                .map(|node| format!("{} {}", node.id, node.text));
+            Vec::from_iter(results).join(" · ")
+        }
+        FaultReply::Links(report) => format!("{}: {}", report.what, report.done),
+        FaultReply::Heal(report) if report.healed.is_empty() => "nothing to heal".to_owned(),
+        FaultReply::Heal(report) => format!("healed {}", report.healed.join(" ")),
         _ => "done".to_owned(),
     }
 }

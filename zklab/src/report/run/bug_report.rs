@@ -16,47 +16,6 @@ use crate::analysis::rule_text::capitalize;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness;
 
-/// Words of an action, and what each means. Other actions are only quoted.
-const ACTION_WORDS: [(&str, &str); 22] = [
-    ("kill", "kill {} with SIGKILL"),
-    (
-        "lose-unsynced",
-        "simulate a power cut, which discards the data that was not fsynced",
-    ),
-    ("stop", "stop {} with SIGTERM"),
-    ("start", "start {}"),
-    ("restart", "restart {}"),
-    ("hard", "use SIGKILL for that"),
-    ("pause", "suspend {} with SIGSTOP"),
-    ("resume", "resume {} with SIGCONT"),
-    (
-        "isolate",
-        "cut the network between {} and the other servers",
-    ),
-    ("cut", "cut the network link {}"),
-    (
-        "one-way",
-        "block the network link {} in that direction only",
-    ),
-    ("jam", "deliver the blocked packets when the fault ends"),
-    ("reset", "reset the open connections"),
-    ("link", "change the network link {}"),
-    ("throttle", "limit the bandwidth of {}"),
-    (
-        "drop",
-        "drop the next {}, and all that follows it on its connection",
-    ),
-    (
-        "hold",
-        "hold back the next {}, and all that follows it on its connection",
-    ),
-    ("slow-fsync", "make each fsync on {} slow"),
-    ("fail-fsync", "make fsync on {} fail"),
-    ("full", "fill the disk of {}"),
-    ("write-back", "write the page cache of {} to disk"),
-    ("clock", "change the wall clock of {}"),
-];
-
 /// Renders the report of a failed run of `plan`.
 pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
     let run = &data.run;
@@ -104,7 +63,7 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
         let sentence =
             step.map(describe_trigger).unwrap_or_default() + &describe_action(data, action);
         let at = format_exact_offset(action.t_us);
-        let quoted = code(&action.resolved);
+        let quoted = code(&action.resolved.to_string());
         text += &format!(
             "{number}. {} ({quoted} at {at}).\n",
             cell(&capitalize(&sentence))
@@ -156,48 +115,12 @@ fn describe_trigger(step: &PlannedStep) -> String {
 }
 
 fn describe_action(data: &RunData, action: &ScheduleLine) -> String {
-    let words = Vec::from_iter(action.resolved.split(' '));
-    let is_target = |word: &&str| {
-        word.contains([':', '>'])
-            || word
-                .strip_prefix('n')
-                .is_some_and(|number| number.parse::<u8>().is_ok())
-            || word.starts_with(|first: char| first.is_ascii_uppercase())
-            || ["all", "to", "from"].contains(word)
-    };
-    let target = Vec::from_iter(words[1..].iter().copied().take_while(is_target)).join(" ");
-    let target = if target == "all" {
-        "all servers"
-    } else {
-        &target
-    };
-
-    let meanings = words.iter().enumerate().filter_map(|(at, word)| {
-        // These words name an action only at the start, and an option elsewhere.
-        let is_option = at > 0 && ["drop", "hold", "cut"].contains(word);
-        let (_, meaning) = ACTION_WORDS
-            .iter()
-            .find(|(known, _)| known == word && !is_option)?;
-        Some(meaning.replace("{}", target))
-    });
-
-    match words[..] {
-        ["wait"] => "continue".to_owned(),
-        ["heal"] => "end all faults".to_owned(),
-        ["heal", what] => {
-            let description = data.events.iter().find_map(|event| match &event.kind {
-                LabEventKind::FaultOn(fault) if fault.id == what => Some(&fault.fault),
-                _ => None,
-            });
-            description.map_or(format!("end all {what} faults"), |text| {
-                format!("end the fault \"{text}\"")
-            })
-        }
-        _ => match Vec::from_iter(meanings).join(", and ") {
-            meaning if meaning.is_empty() || target.is_empty() => action.resolved.clone(),
-            meaning => meaning,
-        },
-    }
+    action.resolved.to_prose(|id| {
+        data.events.iter().find_map(|event| match &event.kind {
+            LabEventKind::FaultOn(fault) if fault.id == id => Some(fault.fault.clone()),
+            _ => None,
+        })
+    })
 }
 
 #[cfg(test)]
@@ -227,8 +150,8 @@ mod tests {
             let action = ScheduleLine {
                 t_us: 0,
                 step: String::new(),
-                do_: String::new(),
-                resolved: resolved.to_owned(),
+                do_: "".into(),
+                resolved: resolved.into(),
                 ok: true,
                 text: String::new(),
             };

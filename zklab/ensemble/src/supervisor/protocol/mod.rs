@@ -4,6 +4,7 @@
 //! [`Frame::Event`] frames, followed by [`Frame::Done`] or [`Frame::Failed`]. Both ends run the
 //! same program, so the format may change in any release.
 
+mod fault_reply;
 mod members;
 
 mod pcap;
@@ -23,6 +24,7 @@ use zklab_base::id::NodeId;
 use zklab_net::links::{NamespacePaths, NetKind};
 use zklab_net::relay::RelayInfo;
 
+pub use self::fault_reply::{FaultReply, FaultResponse};
 pub use self::members::{MemberReport, SyncDetails};
 pub use self::pcap::{PcapReport, PcapRequest};
 pub use self::seed::HexSeed;

@@ -725,8 +725,8 @@ impl FaultInjector {
         self.executor.records().schedule.push(ScheduleLine {
             t_us,
             step: name.name().to_owned(),
-            do_: action.to_owned(),
-            resolved: action.to_owned(),
+            do_: action.into(),
+            resolved: action.into(),
             ok: result.is_ok(),
             text: result.err().unwrap_or_else(|| "done".to_owned()),
         });

@@ -36,8 +36,6 @@ use crate::verdict;
 
 /// Maximum time for all servers to serve before the first step.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time to wait for the first write of the workload.
-const WORKLOAD_SETUP_TIMEOUT: Duration = Duration::from_secs(45);
 /// Interval at which the workload's stop request is checked.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum time for the agent to delete the workload's znodes.
@@ -201,10 +199,6 @@ async fn execute_plan(
     });
 
     runner::wait_for_setup(&lab.workload, Ok(&workload)).await;
-    // The agent of an older image reports only its writes, not the end of its setup.
-    // A mix without writes waits for the whole timeout.
-    let is_set_up = |_: &ClusterState| lab.workload.writes() > 0 || workload.is_finished();
-    lab.wait_until(WORKLOAD_SETUP_TIMEOUT, is_set_up).await;
 
     let mut new_roots: Vec<String> = lab.agent.call(AgentRequest::ListWorkloadRoots).await?;
     new_roots.retain(|root| !roots.contains(root));

@@ -18,6 +18,7 @@ use zklab_ensemble::cluster::select;
 use zklab_ensemble::fault::link_injection::FaultReport;
 use zklab_ensemble::fault::link_settings::LinkSetRequest;
 use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::supervisor::protocol::FaultReply;
 
 use super::cleanup::DELETE_TIMEOUT_ARG;
 use super::lab::ClusterLab;
@@ -49,7 +50,7 @@ impl ClusterLab {
     pub(super) async fn inject_chaos(
         self: &Arc<Self>,
         request: &FaultRequest,
-    ) -> Result<Value, LabError> {
+    ) -> Result<FaultReply, LabError> {
         let what = request.action().unwrap_or_default();
         match request {
             FaultRequest::Partition(partition) => {
@@ -59,10 +60,6 @@ impl ClusterLab {
             FaultRequest::LinkSet(LinkSetRequest { for_ms, .. }) => {
                 self.inject_on_links(request, FaultKind::Link, what, *for_ms)
                     .await
-            }
-            FaultRequest::LinkReset(_) => {
-                let healed = self.heal_matching(|fault| fault.what == FaultKind::Link);
-                Ok(json!({"healed": healed.await?}))
             }
             FaultRequest::Disk(disk) => {
                 let fault = (FaultKind::Disk, what);
@@ -102,7 +99,7 @@ impl ClusterLab {
         kind: FaultKind,
         what: String,
         for_ms: Option<u64>,
-    ) -> Result<Value, LabError> {
+    ) -> Result<FaultReply, LabError> {
         let begin_us = now_us();
         let experiments = self.experiments(Some(request))?;
         let links: Vec<_> = experiments
@@ -129,7 +126,7 @@ impl ClusterLab {
         }
 
         let count = usize::from(self.target.replicas);
-        Ok(json!(FaultReport {
+        Ok(FaultReply::Links(FaultReport {
             notes: Vec::new(),
             has_only_unused_links: false,
             v: 1,
@@ -163,7 +160,7 @@ impl ClusterLab {
         selectors: &[String],
         (kind, what): (FaultKind, String),
         for_ms: Option<u64>,
-    ) -> Result<Value, LabError> {
+    ) -> Result<FaultReply, LabError> {
         let status = self.status();
         let nodes = select::nodes(&status, selectors)?;
         let experiments = self.experiments(Some(request))?;
@@ -179,7 +176,11 @@ impl ClusterLab {
         }
         self.create_and_await(labelled).await?;
         self.activate(faults, for_ms);
-        Ok(json!(self.action_report(&status, &nodes, |_| what.clone())))
+        Ok(FaultReply::Action(self.action_report(
+            &status,
+            &nodes,
+            |_| what.clone(),
+        )))
     }
 
     fn activate(self: &Arc<Self>, faults: Vec<Fault>, for_ms: Option<u64>) {

@@ -21,7 +21,7 @@ use zklab_ensemble::fault::heal::{HealReport, HealRequest};
 use zklab_ensemble::fault::process::{KillRequest, RestartRequest, StartRequest, StopRequest};
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::load::LoadHandle;
-use zklab_ensemble::supervisor::protocol::Request;
+use zklab_ensemble::supervisor::protocol::{FaultReply, FaultResponse, Request};
 
 use super::agent_client::AgentClient;
 use super::cleanup::RunScope;
@@ -200,26 +200,31 @@ impl ClusterLab {
     pub(crate) async fn handle(self: &Arc<Self>, request: Request) -> Result<Value, LabError> {
         let response = match request {
             Request::Status => Ok(json!(self.status())),
-            Request::Fault(fault) => self.apply(fault).await,
+            Request::Fault(fault) => self.apply(fault).await.map(|reply| {
+                let injected = Vec::new();
+                json!(FaultResponse { reply, injected })
+            }),
             _ => Err(unsupported("a cluster does not support this request")),
         };
         response.map_err(|error| self.record_error(error))
     }
 
-    async fn apply(self: &Arc<Self>, fault: FaultRequest) -> Result<Value, LabError> {
+    async fn apply(self: &Arc<Self>, fault: FaultRequest) -> Result<FaultReply, LabError> {
         Ok(match &fault {
             FaultRequest::Kill(KillRequest {
                 nodes,
                 restart_after_ms,
                 ..
-            }) => json!(
+            }) => FaultReply::Action(
                 self.stop_nodes(nodes, FaultKind::Kill, *restart_after_ms)
-                    .await?
+                    .await?,
             ),
             FaultRequest::Stop(StopRequest { nodes, for_ms, .. }) => {
-                json!(self.stop_nodes(nodes, FaultKind::Stop, *for_ms).await?)
+                FaultReply::Action(self.stop_nodes(nodes, FaultKind::Stop, *for_ms).await?)
             }
-            FaultRequest::Start(StartRequest { nodes }) => json!(self.start_nodes(nodes).await?),
+            FaultRequest::Start(StartRequest { nodes }) => {
+                FaultReply::Action(self.start_nodes(nodes).await?)
+            }
             FaultRequest::Restart(RestartRequest {
                 nodes,
                 rolling,
@@ -230,10 +235,17 @@ impl ClusterLab {
                     is_abrupt: *hard,
                     is_rolling: *rolling,
                 };
-                json!(self.restart_nodes(nodes, mode).await?)
+                FaultReply::Action(self.restart_nodes(nodes, mode).await?)
             }
             FaultRequest::Heal(HealRequest { what, core, .. }) => {
-                json!(self.heal(what.as_deref(), core).await?)
+                FaultReply::Heal(Box::new(self.heal(what.as_deref(), core).await?))
+            }
+            FaultRequest::LinkReset(_) => {
+                let begin_us = now_us();
+                let healed = self
+                    .heal_matching(|fault| fault.what == FaultKind::Link)
+                    .await?;
+                FaultReply::Heal(Box::new(self.heal_report(healed, begin_us)))
             }
             _ => self.inject_chaos(&fault).await?,
         })
@@ -254,7 +266,12 @@ impl ClusterLab {
             return Err(LabError::usage(format!("unknown fault {id:?}")));
         }
 
-        Ok(HealReport {
+        Ok(self.heal_report(healed, begin_us))
+    }
+
+    fn heal_report(&self, healed: Vec<String>, begin_us: u64) -> HealReport {
+        let status = self.status();
+        HealReport {
             v: 1,
             cmd: "heal".to_owned(),
             lab: status.lab,
@@ -267,7 +284,7 @@ impl ClusterLab {
             serving: status.have,
             voters: status.voters,
             exit: Exit::Ok,
-        })
+        }
     }
 
     /// Heals the selected faults, and returns their ids. Does not wait for new pods.

@@ -39,7 +39,6 @@ pub(super) struct WorkloadSpec {
     pub(super) session_timeout_us: u64,
     pub(super) seed: u64,
     /// The start of the event timeline on the agent's clock.
-    #[serde(default)]
     pub(super) origin_us: u64,
 }
 
@@ -47,8 +46,7 @@ pub(super) struct WorkloadSpec {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct WorkloadResult {
     pub(super) summary: LoadSummary,
-    /// The sessions of the writers. The agent of an older image has none.
-    #[serde(default)]
+    /// The sessions of the writers.
     pub(super) sessions: SessionLog,
     /// Size of [`HISTORY_FILE`], by which a truncated download is detected.
     pub(super) history_bytes: u64,
@@ -99,8 +97,7 @@ pub(super) struct ProbeReport {
     pub(super) result: Option<ProbeResult>,
     /// Number of the workload's acknowledged writes so far.
     pub(super) acknowledged_writes: u64,
-    /// True until the workload's clients start. The agent of an older image omits it.
-    #[serde(default)]
+    /// True until the workload's clients start.
     pub(super) is_setup_pending: bool,
 }
 

@@ -17,6 +17,7 @@ use super::target::ClusterTarget;
 use super::text;
 use crate::chaos_mesh::{self, Translation};
 use crate::plan::{Plan, PlannedStep, StepTrigger};
+use crate::spec::action::Action;
 use crate::spec::condition::WhenCondition;
 use crate::spec::limit_table::LIMITS;
 use crate::spec::{FinalCondition, FinalHeal, Scenario};
@@ -77,7 +78,10 @@ impl ClusterTarget {
     }
 
     /// Scales the plan's times and time limits, so that each lasts as many ticks as in a lab.
-    pub fn adapt_plan(&self, plan: &mut Plan) {
+    ///
+    /// # Errors
+    /// Fails if a step does not accept its new duration.
+    pub fn adapt_plan(&self, plan: &mut Plan) -> Result<(), LabError> {
         let lab_tick_us = u128::from(plan.tick_us);
         let tick_us = self.layout.tick.as_micros();
         let scale = |us: &mut u64| {
@@ -89,13 +93,15 @@ impl ClusterTarget {
         scale(&mut plan.session_timeout_us);
 
         for step in &mut plan.steps {
-            let options = &mut step.options;
+            let mut options = step.options.clone();
             let times = [
                 &mut step.at_us,
                 &mut options.for_us,
                 &mut options.restart_after_us,
             ];
             times.into_iter().flatten().for_each(scale);
+            step.set_action(step.written.clone(), options)?;
+
             if let Some(StepTrigger::Step(_, delay_us) | StepTrigger::Event(_, delay_us)) =
                 &mut step.after
             {
@@ -112,6 +118,7 @@ impl ClusterTarget {
             }
         }
         plan.expect.scale_with_tick(&scale);
+        Ok(())
     }
 
     /// Scales the stall limit like the time limits whose results it qualifies.
@@ -167,17 +174,17 @@ impl ClusterTarget {
 
     fn check_step(&self, plan: &Plan, status: &Status, step: &PlannedStep) -> Result<(), LabError> {
         check_triggers(step)?;
-        if step.do_ == crate::spec::action::WAIT {
-            return Ok(());
-        }
         if step.has_labels() {
             return Err(unsupported(
                 "a label needs a local lab; use a name or a role",
             ));
         }
 
-        let parsed = step.parse_action(plan.last_node())?;
-        let parsed = parsed.ok_or_else(|| unsupported("local programs cannot reach the pods"))?;
+        let parsed = match &step.action {
+            Action::Fault(parsed) => parsed,
+            Action::Wait(_) | Action::HealStep(_) => return Ok(()),
+            _ => return Err(unsupported("local programs cannot reach the pods")),
+        };
         parsed
             .request
             .check_portable()

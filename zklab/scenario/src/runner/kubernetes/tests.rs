@@ -66,7 +66,7 @@ fn plan(target: &ClusterTarget, text: &str) -> Plan {
     let mut scenario = Scenario::parse("a.toml", &format!("name = 'a'\n{text}")).unwrap();
     target.adapt_scenario(&mut scenario);
     let mut plan = Plan::from_scenario(&scenario, HexSeed(1)).unwrap();
-    target.adapt_plan(&mut plan);
+    target.adapt_plan(&mut plan).unwrap();
     plan
 }
 
@@ -166,7 +166,7 @@ fn times_and_time_limits_are_scaled_by_the_tick() {
     let plan = plan(&target(), text);
     assert_eq!((plan.nodes, plan.tick_us), (3, 2_000_000));
     assert_eq!(plan.steps[0].at_us, Some(1_000_000));
-    assert_eq!(plan.steps[0].text(), "kill leader restart-after 2s");
+    assert_eq!(plan.steps[0].text(), "kill leader restart-after 2s".into());
     let expect = plan.expect.for_server(true);
     let limits = ["no_writes_max", "converge_within", "p99_max"];
     let limits = limits.map(|key| Limit::of_result(key).unwrap().render(&expect).unwrap());
@@ -233,7 +233,7 @@ fn chaos_resources_select_the_current_leader() {
     let mut target = target();
     target.chaos_resources = vec!["networkchaos.chaos-mesh.org".into()];
     let plan = plan(&target, "step = [{ do = 'one-way leader>not-leader' }]");
-    let request = plan.steps[0].parse_action(3).unwrap().unwrap().request;
+    let request = plan.steps[0].fault().unwrap().request.clone();
     let mut status = assumed_status(&target);
     status.leader = Some(NodeId(3));
     let translation = target.translate(&plan, &status, 0, Some(&request)).unwrap();

@@ -419,7 +419,10 @@ mod tests {
             assert_eq!(scenario.finale.then.last(), Some(&FinalCondition::Reload));
             scenario.steps
         });
-        steps.flat_map(|step| step.do_).collect()
+        steps
+            .flat_map(|step| step.do_)
+            .map(|action| action.to_string())
+            .collect()
     }
 
     #[test]
@@ -493,7 +496,7 @@ mod tests {
             for plan in plans(nodes, 0, &[], nodes.into()) {
                 let mut hit = Vec::new();
                 for step in &plan.steps {
-                    let parsed = step::parse(&step.do_, &step.options, nodes);
+                    let parsed = step::parse(&step.written.to_string(), &step.options, nodes);
                     if let Ok(FaultRequest::Disk(disk)) = parsed.map(|parsed| parsed.request) {
                         has_wipe |= disk.wipe;
                         kinds.extend(disk.damage.map(|damage| damage.kind.name()));
@@ -532,7 +535,7 @@ mod tests {
     #[test]
     fn observers_and_followers_are_both_interrupted() {
         let steps = plans(3, 2, &[], 1).into_iter().flat_map(|plan| plan.steps);
-        let actions = Vec::from_iter(steps.map(|step| step.do_));
+        let actions = Vec::from_iter(steps.map(|step| step.written.to_string()));
         for action in [
             "drop SNAP to n4,n5 count 2",
             "drop TRUNC to n3 count 1",
@@ -550,7 +553,8 @@ mod tests {
             let steps = Vec::from_iter(plans.iter().flat_map(|plan| &plan.steps));
             assert!(steps.iter().any(|step| step.id.starts_with("second")));
             let needs_message = |step: &&PlannedStep| {
-                matches!(step.when, Some(WhenCondition::Wire(_))) || step.do_.starts_with("drop")
+                matches!(step.when, Some(WhenCondition::Wire(_)))
+                    || step.written.to_string().starts_with("drop")
             };
             assert_eq!(steps.iter().any(needs_message), !is_encrypted);
             let needs_event =

@@ -7,7 +7,6 @@
 use zklab_ensemble::fault::amount::AmountDistribution;
 
 use crate::spec::UnresolvedStep;
-use crate::spec::action::WAIT;
 use crate::spec::condition::{AfterTrigger, WhenCondition};
 
 /// What the next step waits for, in addition to the step before it.
@@ -81,7 +80,7 @@ impl StepScript {
     /// Adds a step for a wait that has no action yet.
     fn flush(&mut self) {
         if self.wait.is_some() {
-            self.run(WAIT);
+            self.run("wait");
         }
     }
 
@@ -99,7 +98,7 @@ impl StepScript {
             id: id.clone(),
             line: 0,
             apps: Vec::new(),
-            do_: vec![action.to_owned()],
+            do_: vec![action.into()],
             as_: Vec::new(),
             style: Vec::new(),
             for_: None,

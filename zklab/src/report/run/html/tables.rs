@@ -28,7 +28,7 @@ pub(super) fn steps(page: &mut Markup, run_dir: &RunData) {
     let has_resolved = run_dir
         .actions
         .iter()
-        .any(|action| !action.resolved.is_empty() && action.resolved != action.do_);
+        .any(|action| action.resolved != action.do_);
     let mut columns = vec!["", "time", "step", "action"];
     if has_resolved {
         columns.push("resolved to");

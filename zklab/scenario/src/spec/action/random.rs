@@ -1,0 +1,36 @@
+//! Writes the action of a random fault.
+
+use super::WrittenAction;
+use crate::spec::RandomFaultSpec;
+
+/// Returns the action with a placeholder target, for validation.
+pub(crate) fn action_with_placeholder(model: &RandomFaultSpec, text: &str) -> WrittenAction {
+    let target = if text == "one-way" { "leader>n1" } else { "n1" };
+    action_with_target(model, text, target)
+}
+
+/// Combines an action with its target node or link into the text of a step.
+pub(crate) fn action_with_target(
+    model: &RandomFaultSpec,
+    text: &str,
+    target: &str,
+) -> WrittenAction {
+    WrittenAction(match (model.kind.as_str(), text.split_once(' ')) {
+        ("process", Some((verb, rest))) => format!("{verb} {target} {rest}"),
+        ("process", None) => format!("{text} {target}"),
+        ("partition", _) if text == "one-way" => {
+            let link = if target.contains('>') {
+                target.to_owned()
+            } else {
+                format!("leader>{target}")
+            };
+            format!("one-way {link}")
+        }
+        ("partition", _) if text == "isolate" => {
+            let node = target.split('>').next().unwrap_or(target);
+            format!("isolate {node}")
+        }
+        ("partition" | "link", _) => text.to_owned(),
+        (verb, _) => format!("{verb} {target} {text}"),
+    })
+}
