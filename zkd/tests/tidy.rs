@@ -36,10 +36,10 @@ const CRATES: [(&str, &str); 16] = [
         "zklab/base",
         "clock exit_reason rlimit process_stat tcp_table time_text id event error",
     ),
-    ("zklab/net", "links probe relay traffic"),
     ("zklab/check", "history *"),
-    ("zklab/bench", "*"),
     ("zklab/account", "*"),
+    ("zklab/net", "links probe relay traffic"),
+    ("zklab/bench", "*"),
     (
         "zklab/ensemble",
         "syscall clock_skew disk node cluster load observe fault supervisor",

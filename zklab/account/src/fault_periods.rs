@@ -1,6 +1,6 @@
 //! The periods in which a lab's faults were active, according to its events.
 
-use zklab_base::event::{FaultDetails, LabEventKind};
+use zklab_base::event::{FaultDetails, LabEvent, LabEventKind};
 
 /// One fault, from its injection until its heal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +37,15 @@ pub struct FaultPeriods {
 }
 
 impl FaultPeriods {
+    /// Returns the periods that these events show.
+    pub fn of<'e>(events: impl IntoIterator<Item = &'e LabEvent>) -> Self {
+        let mut periods = Self::default();
+        for event in events {
+            periods.observe(event.t_us, &event.kind);
+        }
+        periods
+    }
+
     /// Applies an event. Returns its effect and the fault, if it has changed one.
     pub fn observe(
         &mut self,

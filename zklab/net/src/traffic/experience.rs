@@ -2,13 +2,10 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
-use std::fs::File;
-use std::io::{BufRead, BufReader};
-use std::ops::RangeInclusive;
-use std::path::Path;
 
 use serde::{Deserialize, Serialize};
-use zklab_base::event::{FaultKind, LabEvent, LabEventKind};
+use zklab_account::fault_periods::FaultPeriods;
+use zklab_base::event::FaultKind;
 
 use super::sessions::{completes_handshake, is_expiry};
 use super::{count_noun, is_application_request, op};
@@ -18,61 +15,28 @@ use crate::relay::{HexSessionId, TraceKind, TraceRecord};
 /// microseconds.
 const POST_FAULT_CLOSE_WINDOW_US: u64 = 1_000_000;
 
-/// The periods of a run in which a fault affected the servers or their network.
-#[derive(Debug, Default)]
-pub struct FaultPeriods(Vec<RangeInclusive<u64>>);
-
-impl FaultPeriods {
-    /// Reads the periods from the events in a run directory. A sweep's case has none.
-    pub fn read(dir: &Path) -> Self {
-        let (mut active, mut periods) = (HashMap::new(), Vec::new());
-        for event in read_fault_events(dir) {
-            match event.kind {
-                // A client fault tags the connections that it hits.
-                LabEventKind::FaultOn(fault) if fault.what != FaultKind::Client => {
-                    active.entry(fault.id).or_insert(event.t_us);
-                }
-                LabEventKind::FaultOff(fault) => {
-                    let from_us = active.remove(&fault.id);
-                    periods.extend(
-                        from_us.map(|from_us| from_us..=event.t_us + POST_FAULT_CLOSE_WINDOW_US),
-                    );
-                }
-                _ => {}
-            }
-        }
-        periods.extend(active.into_values().map(|from_us| from_us..=u64::MAX));
-        Self(periods)
-    }
-
-    fn contains(&self, t_us: u64) -> bool {
-        self.0.iter().any(|period| period.contains(&t_us))
-    }
-}
-
-/// Returns the injections and heals in the events of a run directory.
-fn read_fault_events(dir: &Path) -> impl Iterator<Item = LabEvent> {
-    let file = File::open(dir.join("events.ndjson")).into_iter();
-    let lines = file.flat_map(|file| BufReader::new(file).lines().map_while(Result::ok));
-    let lines = lines.filter(|line| line.contains("\"fault.o"));
-    lines.filter_map(|line| serde_json::from_str(&line).ok())
+/// Returns true if a fault of the servers or their network may have closed a connection at `t_us`.
+/// A client fault tags the connections that it hits instead.
+fn is_during_fault(faults: &FaultPeriods, t_us: u64) -> bool {
+    faults.all().iter().any(|fault| {
+        let is_over = (fault.to_us).is_some_and(|to_us| to_us + POST_FAULT_CLOSE_WINDOW_US < t_us);
+        fault.details.what != FaultKind::Client && fault.from_us <= t_us && !is_over
+    })
 }
 
 /// Returns the applications among `apps` that a run has killed, stopped or paused. Their traffic
 /// need not show that.
 pub fn apps_with_process_faults<'a>(
-    dir: &Path,
+    faults: &FaultPeriods,
     apps: impl Iterator<Item = &'a String>,
 ) -> BTreeSet<String> {
-    let texts = Vec::from_iter(read_fault_events(dir).filter_map(|event| match event.kind {
-        LabEventKind::FaultOn(fault) if fault.what.is_of_process() && fault.nodes.is_empty() => {
-            Some(fault.fault)
-        }
-        _ => None,
-    }));
-    let is_named =
-        |app: &&String| (texts.iter()).any(|text| text.split(' ').any(|word| word == *app));
-    apps.filter(is_named).cloned().collect()
+    let details = faults.all().iter().map(|fault| &fault.details);
+    let of_apps = details.filter(|fault| fault.what.is_of_process() && fault.nodes.is_empty());
+    let words = BTreeSet::from_iter(of_apps.flat_map(|fault| fault.fault.split(' ')));
+
+    apps.filter(|app| words.contains(app.as_str()))
+        .cloned()
+        .collect()
 }
 
 /// What the applications experienced in one or more runs.
@@ -202,9 +166,11 @@ impl ExperienceCounter {
     }
 
     pub(super) fn finish(mut self, faults: &FaultPeriods) -> ExperiencedFaultCounts {
-        for (_, pending) in self.closes.iter().filter(|one| faults.contains(one.0)) {
-            self.counts.disconnections += 1;
-            self.counts.lost_responses += pending;
+        for &(t_us, pending) in &self.closes {
+            if is_during_fault(faults, t_us) {
+                self.counts.disconnections += 1;
+                self.counts.lost_responses += pending;
+            }
         }
         ExperiencedFaultCounts {
             sessions: self.sessions.len(),
@@ -264,8 +230,39 @@ fn changed_timeout(trace: &[TraceRecord]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::RangeInclusive;
+
+    use zklab_base::event::{FaultDetails, LabEventKind};
+
     use super::super::test_trace::TestTrace;
     use super::*;
+
+    fn fault_during(period: RangeInclusive<u64>) -> FaultPeriods {
+        let fault = FaultDetails {
+            id: "f1".to_owned(),
+            fault: String::new(),
+            what: FaultKind::Partition,
+            nodes: Vec::new(),
+            links: Vec::new(),
+            effective_us: 0,
+            outcome: None,
+        };
+
+        let mut periods = FaultPeriods::default();
+        periods.observe(*period.start(), &LabEventKind::FaultOn(fault.clone()));
+        periods.observe(*period.end(), &LabEventKind::FaultOff(fault));
+        periods
+    }
+
+    #[test]
+    fn fault_explains_a_close_until_shortly_after_its_heal() {
+        let last_us = 20 + POST_FAULT_CLOSE_WINDOW_US;
+        let faults = fault_during(10..=20);
+        assert_eq!(
+            [9, 10, last_us, last_us + 1].map(|t_us| is_during_fault(&faults, t_us)),
+            [false, true, true, false]
+        );
+    }
 
     #[test]
     fn only_faults_count_as_disconnections() {
@@ -293,7 +290,7 @@ mod tests {
     fn close_by_a_client_counts_only_during_a_fault_and_if_the_session_is_resumed() {
         let mut trace = TestTrace::default();
         let count = |trace: &TestTrace, period| {
-            ExperiencedFaultCounts::of(&trace.records, &FaultPeriods(vec![period])).disconnections
+            ExperiencedFaultCounts::of(&trace.records, &fault_during(period)).disconnections
         };
         trace.connect(1).close(1, "client");
         assert_eq!(count(&trace, 0..=5000), 0);
@@ -306,8 +303,7 @@ mod tests {
     fn close_by_a_server_counts_only_during_a_fault() {
         let mut trace = TestTrace::default();
         trace.connect(1).close(1, "server");
-        let during =
-            |period| ExperiencedFaultCounts::of(&trace.records, &FaultPeriods(vec![period]));
+        let during = |period| ExperiencedFaultCounts::of(&trace.records, &fault_during(period));
         assert!(during(0..=5000).has_fault());
         assert!(!during(5000..=9000).has_fault());
     }

@@ -7,10 +7,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use zklab_account::fault_periods::FaultPeriods;
 
-use super::experience::{
-    ExperienceCounter, ExperiencedFaultCounts, FaultPeriods, run_limitation_notices,
-};
+use super::experience::{ExperienceCounter, ExperiencedFaultCounts, run_limitation_notices};
 use super::sessions::{Ephemerals, completes_handshake, is_expiry};
 use super::warnings::{self, TrafficWarning};
 use super::{applied_writes, incidents, is_ephemeral, op, path};
@@ -39,14 +38,14 @@ pub struct TrafficSummary {
 impl TrafficSummary {
     /// Reads the summary in a run directory, or else derives it from the trace there. Returns
     /// `None` if the run had no relay.
-    pub fn read(dir: &Path) -> Option<Self> {
+    pub fn read(dir: &Path, faults: &FaultPeriods) -> Option<Self> {
         let saved = std::fs::read(dir.join(SUMMARY_FILE)).unwrap_or_default();
         serde_json::from_slice(&saved).ok().or_else(|| {
             let mut analyzer = TrafficAnalyzer::default();
             for record in super::read_run_dir(dir)? {
                 analyzer.observe(record);
             }
-            Some(analyzer.finish(&FaultPeriods::read(dir)))
+            Some(analyzer.finish(faults))
         })
     }
 

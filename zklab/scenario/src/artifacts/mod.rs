@@ -10,6 +10,7 @@ pub mod coverage;
 pub mod divergence;
 pub(crate) mod evidence;
 pub(crate) mod facts;
+pub mod faults;
 pub mod file_name;
 pub mod load_series;
 pub mod omission;

@@ -57,7 +57,6 @@ use zklab_ensemble::node::Settings;
 use zklab_ensemble::node::secrets::HIDDEN;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::links::NetKind;
-use zklab_net::traffic::experience::FaultPeriods;
 use zklab_net::traffic::summary::SUMMARY_FILE;
 
 use self::executor::Executor;
@@ -71,6 +70,7 @@ pub use self::servers::ServerSelection;
 use self::test_options::TestOptions;
 use self::user_command::{ScratchDir, UserCommand, shell_join};
 use crate::artifacts::facts::{Convergence, TreeComparison};
+use crate::artifacts::faults::read_fault_periods;
 use crate::artifacts::record::{RunRecord, Verdict};
 use crate::artifacts::{RunDir, checksums, copy_tree, timestamp};
 use crate::plan::Plan;
@@ -418,7 +418,7 @@ async fn run_on_lab(
     recording::conclude(run_dir, facts, record)?;
 
     if let Some(traffic) = traffic {
-        let summary = traffic.finish(&FaultPeriods::read(run_dir.path()));
+        let summary = traffic.finish(&read_fault_periods(run_dir.path()));
         run_dir.write_json(SUMMARY_FILE, &summary)?;
     }
     if owns_lab {

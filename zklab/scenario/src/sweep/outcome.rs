@@ -4,12 +4,11 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use serde::Serialize;
+use zklab_account::fault_periods::FaultPeriods;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::LabError;
 use zklab_net::relay::TRACE_FILE;
-use zklab_net::traffic::experience::{
-    ExperiencedFaultCounts, FaultPeriods, run_limitation_notices,
-};
+use zklab_net::traffic::experience::{ExperiencedFaultCounts, run_limitation_notices};
 use zklab_net::traffic::warnings::TrafficWarning;
 
 use super::SweepConfig;

@@ -13,6 +13,7 @@ use zklab_net::traffic::count_noun;
 use zklab_net::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};
 use zklab_net::traffic::summary::TrafficSummary;
 use zklab_net::traffic::warnings::TrafficWarning;
+use zklab_scenario::artifacts::faults::read_fault_periods;
 use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::runner::application_faults::count_lost_responses;
 use zklab_scenario::runner::service::{UnreachedFaults, VERIFICATION};
@@ -55,12 +56,13 @@ pub(crate) struct ApplicationSummary {
 impl ApplicationSummary {
     /// Analyzes the trace in a run directory.
     pub(crate) fn read(dir: &Path, expects_faults: bool) -> Self {
-        let traffic = TrafficSummary::read(dir);
+        let faults = read_fault_periods(dir);
+        let traffic = TrafficSummary::read(dir, &faults);
         let experience = traffic.as_ref().map(TrafficSummary::total);
         let traffic = traffic.unwrap_or_default();
         Self {
             experience,
-            tested_apps: apps_with_process_faults(dir, traffic.by_app.keys()),
+            tested_apps: apps_with_process_faults(&faults, traffic.by_app.keys()),
             by_app: traffic.by_app,
             warnings: traffic.warnings,
             notices: traffic.notices,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use zklab_account::fault_periods::{FaultChange, FaultPeriods};
 use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_net::relay::{ClientAction, ClientFault};
 
@@ -22,8 +23,8 @@ pub enum FaultImpact {
     Indirect,
 }
 
-/// One fault from its injection to its heal.
-pub(super) struct FaultPeriod<'a> {
+/// One fault, with the servers that the lab had at its injection.
+pub(super) struct InjectedFault<'a> {
     pub(super) details: &'a FaultDetails,
     pub(super) start_us: u64,
     /// `u64::MAX` while the fault is active.
@@ -37,16 +38,17 @@ pub(super) struct FaultPeriod<'a> {
 }
 
 /// The faults of a lab in the order of their injection.
-pub(super) struct FaultHistory<'a>(Vec<FaultPeriod<'a>>);
+pub(super) struct FaultHistory<'a>(Vec<InjectedFault<'a>>);
 
 impl<'a> FaultHistory<'a> {
     pub(super) fn of(events: &'a [LabEvent]) -> Self {
-        let mut faults = Vec::<FaultPeriod<'_>>::new();
+        let mut periods = FaultPeriods::default();
+        let mut faults = Vec::new();
         let mut servers = BTreeSet::new();
         let mut observers = BTreeSet::new();
 
         for event in events {
-            let position = |id: &str| faults.iter().rposition(|fault| fault.details.id == id);
+            let change = periods.observe(event.t_us, &event.kind);
             match &event.kind {
                 LabEventKind::NodeSpawned { .. } => servers.extend(event.node),
                 LabEventKind::NodeServing {
@@ -54,11 +56,12 @@ impl<'a> FaultHistory<'a> {
                     ..
                 } => observers.extend(event.node),
                 LabEventKind::NodeRemoved { .. } => servers.retain(|id| Some(*id) != event.node),
-                // The event is repeated whenever its fault changes.
-                LabEventKind::FaultOn(details) if position(&details.id).is_none() => {
+                LabEventKind::FaultOn(details)
+                    if matches!(change, Some((FaultChange::Injected, _))) =>
+                {
                     let rule = (details.what == FaultKind::Client)
                         .then(|| parse_client_fault(&details.fault));
-                    faults.push(FaultPeriod {
+                    faults.push(InjectedFault {
                         details,
                         start_us: event.t_us,
                         end_us: u64::MAX,
@@ -70,13 +73,12 @@ impl<'a> FaultHistory<'a> {
                         servers: servers.iter().map(ToString::to_string).collect(),
                     });
                 }
-                LabEventKind::FaultOff(details) => {
-                    if let Some(index) = position(&details.id) {
-                        faults[index].end_us = event.t_us;
-                    }
-                }
                 _ => {}
             }
+        }
+
+        for (fault, period) in faults.iter_mut().zip(periods.all()) {
+            fault.end_us = period.to_us.unwrap_or(u64::MAX);
         }
         Self(faults)
     }
@@ -101,7 +103,7 @@ impl<'a> FaultHistory<'a> {
     }
 }
 
-impl FaultPeriod<'_> {
+impl InjectedFault<'_> {
     /// Returns true if the fault ends a session, which a heal does not undo.
     pub(super) fn is_expiry(&self) -> bool {
         (self.immediate_rule.as_ref()).is_some_and(|rule| rule.action == ClientAction::Expire)

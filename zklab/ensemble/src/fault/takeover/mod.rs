@@ -22,7 +22,7 @@ use zklab_base::event::{FaultKind, LabEvent};
 
 pub use self::account::add_owner_gaps;
 pub use self::impact::FaultImpact;
-use self::impact::{FaultHistory, FaultPeriod};
+use self::impact::{FaultHistory, InjectedFault};
 use crate::observe::ownership::changes_by_path;
 
 /// What followed one fault for the owner of one path. Times in milliseconds count from the fault.
@@ -164,7 +164,7 @@ struct PathHistory<'a> {
 }
 
 /// A fault with its impact on one owner.
-type Hit<'a> = (&'a FaultPeriod<'a>, FaultImpact);
+type Hit<'a> = (&'a InjectedFault<'a>, FaultImpact);
 
 impl PathHistory<'_> {
     /// Returns the records of the faults during one term.

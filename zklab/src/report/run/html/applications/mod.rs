@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
+use zklab_account::fault_periods::FaultPeriods;
 use zklab_base::time_text::format_exact_offset;
 use zklab_net::relay::{OTHER_CLIENTS_APP_NAME, TraceRecord};
 use zklab_net::traffic;
@@ -99,8 +100,10 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
     for note in &run_dir.run.applications.notes {
         page.element("p", &[("class", &"note")], format!("Note: {note}."));
     }
-    match TrafficSummary::read(&run_dir.dir) {
-        Some(traffic) => summary(page, traffic, run_dir),
+
+    let faults = FaultPeriods::of(&run_dir.events);
+    match TrafficSummary::read(&run_dir.dir, &faults) {
+        Some(traffic) => summary(page, traffic, &faults, run_dir),
         None => {
             let text = "The lab had no client relay, so the requests were not recorded.";
             page.element("p", &[("class", &"note")], text);
@@ -118,11 +121,11 @@ pub(super) fn section(page: &mut Markup, run_dir: &RunData) {
 }
 
 /// Writes the counts of the faults that reached the applications, and the warnings.
-fn summary(page: &mut Markup, traffic: TrafficSummary, run_dir: &RunData) {
+fn summary(page: &mut Markup, traffic: TrafficSummary, faults: &FaultPeriods, run_dir: &RunData) {
     let experience = traffic.total();
     page.element("p", &[("class", &"meaning")], format!("{experience}."));
 
-    let signalled = apps_with_process_faults(&run_dir.dir, traffic.by_app.keys());
+    let signalled = apps_with_process_faults(faults, traffic.by_app.keys());
     let mut alerts = traffic.notices;
     let has_lost_path = run_dir
         .run
