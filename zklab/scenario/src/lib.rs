@@ -19,25 +19,30 @@
 //!
 //! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
 
+pub mod apptest;
 pub mod artifacts;
-pub mod chaos_mesh;
+pub(crate) mod case;
+pub(crate) mod executor;
 pub mod from_lab;
+pub mod kubernetes;
+pub(crate) mod lab;
+pub mod observe;
 pub mod plan;
+pub mod program;
 pub mod runner;
 pub mod spec;
-pub mod sweep;
 mod verdict;
 
+pub use self::apptest::command::{UserCommand, shell_join};
 pub use self::artifacts::RunDir;
 pub use self::artifacts::record::{
     CheckResult, LoadRecord, RunRecord, Verdict, root_cause_distance,
 };
 pub use self::artifacts::timestamp::utc_timestamp;
+pub use self::lab::existing::ExistingLab;
+pub use self::lab::progress::CaseProgress;
+pub use self::observe::host_monitor::HostMonitor;
 pub use self::plan::Plan;
-pub use self::runner::existing_lab::ExistingLab;
-pub use self::runner::host_monitor::HostMonitor;
-pub use self::runner::progress::CaseProgress;
-pub use self::runner::user_command::{UserCommand, shell_join};
 pub use self::runner::{Case, ServerSelection, run, shell_path};
 pub use self::spec::Scenario;
 pub use self::spec::expect::ExpectationResult;

@@ -4,7 +4,7 @@ use zklab_base::time_text::format_duration;
 use zklab_ensemble::fault::amount::Unit;
 use zklab_scenario::ExpectationResult;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
-use zklab_scenario::runner::host_monitor::StallMessage;
+use zklab_scenario::observe::host_monitor::StallMessage;
 pub(crate) use zklab_scenario::spec::checks::describe_rule;
 use zklab_scenario::spec::expect::limit_title;
 

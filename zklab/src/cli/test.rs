@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use regex::Regex;
-use zklab_scenario::sweep::Injection;
+use zklab_scenario::apptest::sweep::Injection;
 
 use super::lab_options::{LabArgs, default_text, for_scenarios, remark};
 use super::run::{FirstSeed, KeepPolicy};

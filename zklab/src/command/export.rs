@@ -4,7 +4,8 @@ use serde_json::json;
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::fault::amount::AmountDistribution;
 use zklab_scenario::Plan;
-use zklab_scenario::chaos_mesh::{self, Export, KubernetesTarget};
+use zklab_scenario::kubernetes::chaos_mesh;
+use zklab_scenario::kubernetes::chaos_mesh::{Export, KubernetesTarget};
 use zklab_scenario::spec::discover;
 
 use super::Context;

@@ -12,7 +12,7 @@ use zklab_ensemble::supervisor::command_log::CommandsReport;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{DownReport, LabInfo, Request};
 use zklab_net::probe::readiness;
-use zklab_scenario::runner::program::variables;
+use zklab_scenario::program::variables;
 use zklab_scenario::shell_join;
 
 use super::{Context, hangup};

@@ -58,9 +58,9 @@ use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{LabInfo, NodeInfo, Request};
 use zklab_ensemble::supervisor::reaper::{self, REAPER_SUBCOMMAND};
 use zklab_net::probe::login::Login;
-use zklab_scenario::runner::kubernetes;
-use zklab_scenario::runner::program::{WATCHDOG, run_watchdog};
-use zklab_scenario::sweep::framework;
+use zklab_scenario::apptest::sweep::framework;
+use zklab_scenario::kubernetes;
+use zklab_scenario::program::{WATCHDOG, run_watchdog};
 
 use crate::cli::parse::{Invocation, ParseError, parse};
 use crate::cli::{Color, Command, guide};

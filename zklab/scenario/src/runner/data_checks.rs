@@ -11,12 +11,12 @@ use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::fault::signal::FailureMode;
 use zklab_ensemble::supervisor::protocol::{Request, WriteTraceReport, WriteTraceRequest};
 
-use super::executor::Executor;
-use super::log_comparison::check_logs;
 use super::violation_trace::node_exits;
 use crate::artifacts::RunDir;
 use crate::artifacts::facts::RunFacts;
 use crate::artifacts::record::{CheckResult, EXISTING_LAB_SKIP_REASON};
+use crate::executor::Executor;
+use crate::observe::log_comparison::check_logs;
 use crate::spec::checks::LOGS;
 use crate::verdict::exits;
 

@@ -1,41 +1,10 @@
 //! Runs one case: starts a lab, executes the plan, and records what happens in the run
 //! directory, from which `verdict` computes the result.
 
-pub mod application_faults;
-mod apps;
-mod availability;
-pub(crate) mod converge;
 mod data_checks;
-mod effect;
-pub(crate) mod executor;
-pub(crate) mod existing_lab;
-mod full_disks;
-pub mod host_monitor;
-mod initial_leader;
-pub mod kubernetes;
-pub(crate) mod lab;
-mod lab_request;
-mod labels;
-mod last_faults;
-mod log_comparison;
-pub(crate) mod message;
-mod monitoring;
-mod owners;
-mod probes;
-pub mod program;
-pub mod progress;
-mod reconnects;
-mod recording;
-mod rehearsal;
-mod relay;
-mod resource_exhaustion;
+pub(crate) mod recording;
+pub(crate) mod relay;
 mod round;
-mod servers;
-pub mod service;
-mod takeovers;
-pub mod test_options;
-mod tree_diff;
-pub(crate) mod user_command;
 mod violation_trace;
 
 use std::collections::BTreeMap;
@@ -59,23 +28,26 @@ use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::links::NetKind;
 use zklab_net::traffic::summary::SUMMARY_FILE;
 
-use self::executor::Executor;
-use self::existing_lab::ExistingLab;
-use self::host_monitor::{HostMonitor, HostReading, describe_host};
-use self::lab::Lab;
-use self::program::ProgramRunner;
-use self::progress::CaseProgress;
 use self::round::RoundOptions;
-pub use self::servers::ServerSelection;
-use self::test_options::TestOptions;
-use self::user_command::{ScratchDir, UserCommand, shell_join};
+use crate::apptest::command::{ScratchDir, UserCommand, shell_join};
+use crate::apptest::options::TestOptions;
+use crate::apptest::{apps, command, reconnects, rotation};
 use crate::artifacts::facts::{Convergence, TreeComparison};
 use crate::artifacts::faults::read_fault_periods;
 use crate::artifacts::record::{RunRecord, Verdict};
 use crate::artifacts::{RunDir, checksums, copy_tree, timestamp};
+use crate::case::full_disks;
+use crate::executor::{Executor, canaries};
+use crate::lab::existing::ExistingLab;
+pub use crate::lab::progress::CaseProgress;
+pub use crate::lab::servers::ServerSelection;
+use crate::lab::{Lab, initial_leader};
+use crate::observe::host_monitor::{HostMonitor, HostReading, describe_host};
+use crate::observe::{host_monitor, resource_exhaustion};
 use crate::plan::Plan;
+use crate::program::ProgramRunner;
 use crate::spec::{builtin, checks};
-use crate::verdict;
+use crate::{program, verdict};
 
 /// Maximum time to wait for the workload's first successful operation.
 const WARMUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -84,7 +56,7 @@ const WARMUP_WRITES: u64 = 20;
 /// Time after which the steps start with fewer writes, as those of a light workload do.
 const WARMUP_WRITES_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time by which the workload may outlast the scenario's duration.
-const LOAD_MAX: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const LOAD_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Maximum time to wait for the workload to stop, apart from the expiry of its sessions.
 const LOAD_STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Shortest host stall that is added to the events, in microseconds.
@@ -139,7 +111,7 @@ impl Case {
     }
 
     /// Saves the plan in the run directory, with the server that the case runs.
-    fn save_plan(&self, run_dir: &RunDir) -> Result<(), LabError> {
+    pub(crate) fn save_plan(&self, run_dir: &RunDir) -> Result<(), LabError> {
         let mut plan = self.plan.clone();
         plan.setup.server = Some(self.servers.word.clone()).filter(|word| word != "zkd");
         if self.on.is_some() {
@@ -188,7 +160,7 @@ pub fn shell_path(path: impl AsRef<Path>) -> String {
 
 impl Executor {
     /// Records the results of a run that was not cut short.
-    fn record_end(&self, convergence: Convergence, load: Result<LoadSummary, LabError>) {
+    pub(crate) fn record_end(&self, convergence: Convergence, load: Result<LoadSummary, LabError>) {
         let facts = &mut self.records().facts;
         facts.convergence = convergence;
         facts.workload.result = Some(load.map_err(|failure| failure.cause));
@@ -297,7 +269,7 @@ fn run_within(
 }
 
 /// Returns the initial record of a case, before it runs.
-fn initial_record(case: &Case, start_us: u64) -> RunRecord {
+pub(crate) fn initial_record(case: &Case, start_us: u64) -> RunRecord {
     let plan = &case.plan;
     let (repro, shrink) = match &case.subject {
         // The case cannot be replayed or shrunk without the user's command.
@@ -341,7 +313,7 @@ fn initial_record(case: &Case, start_us: u64) -> RunRecord {
     }
 }
 
-fn record_host_load(record: &mut RunRecord, host: HostReading) {
+pub(crate) fn record_host_load(record: &mut RunRecord, host: HostReading) {
     record.host_stall_max_ms = ms(host.stall_us);
     record.host_busy_percent = host.busy_percent;
 }
@@ -390,7 +362,7 @@ async fn run_on_lab(
     let mut events: Vec<LabEvent> = executor.lab.events.with(<[LabEvent]>::to_vec);
     merge_host_stalls(&executor.lab, &mut reading, &mut events);
     if options.rotation.is_some() {
-        application_faults::remove_rule_events(&mut events);
+        rotation::remove_rule_events(&mut events);
     }
 
     // The data checks kill the servers, which would fill the applications' output with errors.
@@ -406,7 +378,7 @@ async fn run_on_lab(
     recording::record_effects(case, &executor, &events, &mut facts, record);
     record.applications = apps::record(&executor, case, options, &info, &events);
     if options.rotation.is_some() {
-        record.faults += application_faults::count_lost_responses(&record.story);
+        record.faults += rotation::count_lost_responses(&record.story);
     }
     record_host_load(record, reading);
 
@@ -553,7 +525,7 @@ async fn execute(
     round
         .limit(executor.start_monitors(relay::do_monitors_share_faults(case, info)))
         .await;
-    let canaries = availability::start_canaries(&executor, info).await;
+    let canaries = canaries::start_canaries(&executor, info).await;
     executor.begin_us = executor.lab.timeline_now_us();
     executor.follow_owners().await;
 
@@ -569,7 +541,7 @@ async fn execute(
             round.limit(executor.run_plan()).await;
             Ok(None)
         }
-        Some(subject) => user_command::run_with_faults(&executor, subject, options, info, run_dir)
+        Some(subject) => command::run_with_faults(&executor, subject, options, info, run_dir)
             .await
             .map(Some),
     };
@@ -582,7 +554,7 @@ async fn execute(
             .begin("waiting for the servers and the clients to finish");
         let mut convergence = executor.converge().await;
         executor.load.stop();
-        let measured = availability::measure(&executor, canaries, &convergence, run_dir).await;
+        let measured = canaries::measure(&executor, canaries, &convergence, run_dir).await;
         executor.record_failed_key("load.canaries", measured);
 
         // Otherwise the service never became ready.
@@ -636,7 +608,7 @@ async fn abort_load(executor: &Executor, load: Option<AbortHandle>) {
     executor.restore_existing_lab().await;
 }
 
-async fn stop_load_and_compare_trees(
+pub(crate) async fn stop_load_and_compare_trees(
     executor: &Executor,
     load: Result<LoadTask, LabError>,
     convergence: &mut Convergence,
@@ -683,14 +655,14 @@ fn start_load(
 }
 
 /// Waits until the workload's setup succeeds or fails. Faults before that would test nothing.
-async fn wait_for_setup(handle: &LoadHandle, load: Result<&LoadTask, &LabError>) {
+pub(crate) async fn wait_for_setup(handle: &LoadHandle, load: Result<&LoadTask, &LabError>) {
     while !handle.is_setup_done() && load.is_ok_and(|load| !load.is_finished()) {
         sleep(Duration::from_millis(2)).await;
     }
 }
 
 /// Waits until the workload has completed its first writes, or a light one its first operation.
-async fn wait_for_first_writes(handle: &LoadHandle, load: Result<&LoadTask, &LabError>) {
+pub(crate) async fn wait_for_first_writes(handle: &LoadHandle, load: Result<&LoadTask, &LabError>) {
     let begin = Instant::now();
     while handle.writes() < WARMUP_WRITES && load.is_ok_and(|load| !load.is_finished()) {
         let limit = if handle.has_succeeded() {

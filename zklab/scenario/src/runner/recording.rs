@@ -8,20 +8,21 @@ use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_check::Rule;
 use zklab_ensemble::supervisor::protocol::Request;
 
-use super::effect::{self, IneffectiveSteps, RunEvidence};
-use super::executor::Executor;
-use super::host_monitor::HostMonitor;
-use super::lab::Lab;
-use super::{Case, full_disks, relay};
+use super::{Case, relay};
 use crate::artifacts::RunDir;
 use crate::artifacts::availability::{self, Availability};
 use crate::artifacts::facts::{self, LabPlace, RunFacts, RunSetup};
 use crate::artifacts::record::RunRecord;
+use crate::case::full_disks;
+use crate::executor::effect::{IneffectiveSteps, RunEvidence};
+use crate::executor::{Executor, effect};
+use crate::lab::Lab;
+use crate::observe::host_monitor::HostMonitor;
 use crate::spec::checks::AVAILABILITY;
 use crate::verdict;
 
 /// Returns what is known before the steps.
-pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
+pub(crate) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
     let plan = &case.plan;
     let place = match (&lab.existing, &lab.cluster) {
         (Some(existing), _) => LabPlace::Existing {
@@ -72,7 +73,7 @@ pub(super) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
 
 impl Executor {
     /// Asks the supervisor for its facts, and returns all facts so far.
-    pub(super) async fn current_facts(&self) -> RunFacts {
+    pub(crate) async fn current_facts(&self) -> RunFacts {
         if self.lab.cluster.is_none() {
             let request = Request::Facts {
                 origin_us: self.lab.start_us,
@@ -93,7 +94,7 @@ impl Executor {
     }
 
     /// Like [`Self::current_facts`], with the supervisor's facts as they were last received.
-    pub(super) fn own_facts(&self) -> RunFacts {
+    pub(crate) fn own_facts(&self) -> RunFacts {
         let mut facts = self.records().facts.clone();
         facts.begin_us = self.begin_us;
         facts.end_us = self.lab.timeline_now_us();
@@ -109,7 +110,7 @@ impl Executor {
 }
 
 /// Resolves the effects of the steps, and records them in `facts` and `record`.
-pub(super) fn record_effects(
+pub(crate) fn record_effects(
     case: &Case,
     executor: &Executor,
     events: &[LabEvent],
@@ -130,7 +131,7 @@ pub(super) fn record_effects(
 }
 
 /// Saves the schedule, the samples and the events.
-pub(super) fn save_timeline(
+pub(crate) fn save_timeline(
     executor: &Executor,
     run_dir: &RunDir,
     events: &[LabEvent],
@@ -143,7 +144,7 @@ pub(super) fn save_timeline(
 }
 
 /// Saves the facts, and computes the verdict. The timeline and the server logs must have been saved.
-pub(super) fn conclude(
+pub(crate) fn conclude(
     run_dir: &RunDir,
     mut facts: RunFacts,
     record: &mut RunRecord,

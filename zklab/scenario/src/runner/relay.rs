@@ -16,9 +16,9 @@ use zklab_net::traffic::is_from_application;
 use zklab_net::traffic::summary::TrafficAnalyzer;
 
 use super::Case;
-use super::executor::Executor;
-use super::lab::Lab;
 use crate::artifacts::RunDir;
+use crate::executor::Executor;
+use crate::lab::Lab;
 use crate::plan::Plan;
 
 /// Interval at which the [`TrafficMonitor`] reads the trace.
@@ -34,7 +34,7 @@ fn client_faults(plan: &Plan) -> impl Iterator<Item = &ClientFault> {
 }
 
 /// Returns true if the plan asks for the relay or has a client fault.
-pub(super) fn is_needed(plan: &Plan) -> bool {
+pub(crate) fn is_needed(plan: &Plan) -> bool {
     plan.setup.forces_relay || client_faults(plan).next().is_some()
 }
 

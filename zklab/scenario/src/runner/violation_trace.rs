@@ -9,10 +9,10 @@ use zklab_base::id::NodeId;
 use zklab_check::logs;
 use zklab_ensemble::supervisor::protocol::{Request, WriteTraceReport, WriteTraceRequest};
 
-use super::executor::Executor;
 use crate::artifacts::RunDir;
 use crate::artifacts::divergence::divergence_points;
 use crate::artifacts::record::CheckResult;
+use crate::executor::Executor;
 
 /// Writes `wire.ndjson`: the servers' messages about the writes in failed checks and about those
 /// in which their logs differ, and each server's progress whenever one exited.

@@ -6,13 +6,12 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use serde_json::Value;
-use zklab_base::clock::now_us;
-use zklab_base::clock::to_unix_ms;
+use zklab_base::clock::{now_us, to_unix_ms};
 use zklab_base::error::LabError;
 use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_scenario::artifacts::record::{LIVE_FILE_PLACEHOLDER, RunRecord, Sample};
-use zklab_scenario::runner::host_monitor::describe_host;
+use zklab_scenario::observe::host_monitor::describe_host;
 
 use crate::command::{Context, events};
 use crate::report::run::{LoadSeries, RunData};

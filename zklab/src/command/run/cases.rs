@@ -12,7 +12,7 @@ use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::file_name::to_file_name;
 use zklab_scenario::artifacts::planned::{PlannedScenario, PlannedServer};
-use zklab_scenario::runner::kubernetes::ClusterTarget;
+use zklab_scenario::kubernetes::ClusterTarget;
 use zklab_scenario::{Case, CaseProgress, ExistingLab, Plan, Scenario, ServerSelection};
 
 use super::{nothing_started_error, supported_network_for_plan};

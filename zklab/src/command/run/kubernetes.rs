@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
-use zklab_scenario::runner::kubernetes::{ClusterTarget, TargetOptions};
+use zklab_scenario::kubernetes::{ClusterTarget, TargetOptions};
 
 use super::cases::CaseGenerator;
 use crate::cli::run::RunArgs;

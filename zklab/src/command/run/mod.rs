@@ -22,7 +22,7 @@ use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::availability::Availability;
 use zklab_scenario::artifacts::file_name::to_file_name;
 use zklab_scenario::artifacts::record::Summary;
-use zklab_scenario::runner::kubernetes::ClusterTarget;
+use zklab_scenario::kubernetes::ClusterTarget;
 use zklab_scenario::spec::discover::ScenarioSelection;
 use zklab_scenario::{Case, Plan, RunRecord, Scenario, Verdict};
 

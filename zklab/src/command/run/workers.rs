@@ -8,7 +8,7 @@ use std::{fs, thread};
 
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext as _, LabError};
-use zklab_scenario::runner::kubernetes::ClusterTarget;
+use zklab_scenario::kubernetes::ClusterTarget;
 use zklab_scenario::{Case, CaseProgress, RunRecord, Verdict};
 
 use super::{ChaosRound, RunOptions, skipped_record};

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::fault::amount::AmountDistribution;
 use zklab_ensemble::node::secrets::HIDDEN;
+use zklab_scenario::apptest::options::TestOptions;
+use zklab_scenario::apptest::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
 use zklab_scenario::runner::run_with;
-use zklab_scenario::runner::test_options::TestOptions;
-use zklab_scenario::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
 use zklab_scenario::{
     Case, CaseProgress, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict, shell_join,
 };
@@ -20,10 +20,9 @@ use super::run::{assign_run_dir, network_for_plan};
 use super::{Context, target_lab};
 use crate::cli::TestArgs;
 use crate::cli::run::{FirstSeed, KeepPolicy};
-use crate::report::Printer;
-use crate::report::run as page;
 use crate::report::terminal::sweep::{self as sweep_report, SweepDisplay};
 use crate::report::terminal::test::{self as report, ApplicationSummary};
+use crate::report::{Printer, run as page};
 
 /// A longer host stall, in microseconds, makes a missed expectation inconclusive.
 const STALL_LIMIT_US: u64 = 100_000;

@@ -19,9 +19,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use zklab_base::error::{ErrorContext, LabError};
+use zklab_scenario::apptest::sweep::SweepOutcome;
 pub use zklab_scenario::artifacts::load_series::{LoadSeries, TimeBucket, WriteGap};
 pub use zklab_scenario::artifacts::read::{RunData, find};
-use zklab_scenario::sweep::SweepOutcome;
 use zklab_scenario::{RunRecord, Verdict};
 
 pub(crate) use self::bug_report::bug_report;

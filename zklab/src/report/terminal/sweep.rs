@@ -5,7 +5,7 @@ use std::path::Path;
 use zklab_base::time_text::format_ms;
 use zklab_net::traffic::count_noun;
 use zklab_scenario::Verdict;
-use zklab_scenario::sweep::{FailedRun, FailureGroup, SweepOutcome, SweepProgress};
+use zklab_scenario::apptest::sweep::{FailedRun, FailureGroup, SweepOutcome, SweepProgress};
 
 use super::progress::Progress;
 use super::test::experience_line;

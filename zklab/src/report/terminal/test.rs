@@ -13,11 +13,11 @@ use zklab_net::traffic::count_noun;
 use zklab_net::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};
 use zklab_net::traffic::summary::TrafficSummary;
 use zklab_net::traffic::warnings::TrafficWarning;
+use zklab_scenario::apptest::options::TestOptions;
+use zklab_scenario::apptest::rotation::count_lost_responses;
+use zklab_scenario::apptest::service::{UnreachedFaults, VERIFICATION};
 use zklab_scenario::artifacts::faults::read_fault_periods;
 use zklab_scenario::artifacts::omission::Omission;
-use zklab_scenario::runner::application_faults::count_lost_responses;
-use zklab_scenario::runner::service::{UnreachedFaults, VERIFICATION};
-use zklab_scenario::runner::test_options::TestOptions;
 use zklab_scenario::spec::expect;
 use zklab_scenario::{Case, RunRecord, Verdict};
 

@@ -5,8 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use zklab_base::time_text::format_duration;
-use zklab_scenario::runner::program;
-use zklab_scenario::{RunRecord, Verdict};
+use zklab_scenario::{RunRecord, Verdict, program};
 
 use super::sweep::printable;
 use crate::analysis::timeline::FaultSpan;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use zklab_base::time_text::format_ms;
 use zklab_net::traffic::count_noun;
-use zklab_scenario::sweep::{FailedRun, SweepOutcome};
+use zklab_scenario::apptest::sweep::{FailedRun, SweepOutcome};
 
 use crate::report::markup::Markup;
 use crate::report::page;

@@ -1,0 +1,224 @@
+//! Converts the description of a lab to the request that starts it. Every command does that here.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_ensemble::fault::LinkProfile;
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::node::{ServerKind, Settings};
+use zklab_ensemble::supervisor::import::ImportSource;
+use zklab_ensemble::supervisor::lab_dir::DataLocation;
+use zklab_ensemble::supervisor::protocol::UpRequest;
+
+use crate::plan::Plan;
+use crate::runner::{Case, ServerSelection, relay};
+use crate::spec::condition::WhenCondition;
+use crate::spec::lab::LabDescription;
+use crate::spec::private;
+use crate::spec::setup::LabSetup;
+
+/// Startup timeout of a case with only zkd servers, generous enough for a busy host.
+const ZKD_STARTUP_TIMEOUT_MS: u64 = 30_000;
+/// Startup timeout of a case with Apache ZooKeeper servers.
+const APACHE_STARTUP_TIMEOUT_MS: u64 = 120_000;
+
+impl LabDescription {
+    /// Returns the request that starts this lab under a name. `servers` are the located programs of
+    /// its `server` and `version_of`.
+    ///
+    /// # Errors
+    /// Fails if the link profile, a saved secret or the server of an upgrade is not found.
+    pub fn request(&self, name: String, servers: &ServerSelection) -> Result<UpRequest, LabError> {
+        let Self {
+            nodes,
+            observers,
+            tick_us,
+            net,
+            data,
+            profile,
+            setup,
+        } = self.clone();
+        let LabSetup {
+            // `servers` replaces these.
+            server: _,
+            version_of: _,
+            // The runner elects it in the started lab.
+            leader: _,
+            // The validation of the plan reports them.
+            import_notes: _,
+            upgrade_to,
+            mut settings,
+            apps,
+            restart_apps_us,
+            forces_relay,
+            from,
+            publish,
+            no_wire,
+            disks,
+        } = setup;
+        let profile = profile.as_deref().map(LinkProfile::open).transpose()?;
+        let upgrade_to = upgrade_to.map(|word| ServerKind::find(Some(&word)));
+        private::resolve(&mut settings)?;
+        for app in &apps {
+            private::check_command(&app.command)?;
+        }
+        if let Some(from) = &from {
+            private::check_is_present(&from.dir.to_string_lossy())?;
+        }
+
+        let mut request = UpRequest {
+            observers,
+            version_of: servers.of_single_nodes(nodes.saturating_add(observers)),
+            upgrade_to: upgrade_to.transpose()?,
+            tick_ms: (tick_us / 1000).max(1),
+            net,
+            data: Self::data_location(&data),
+            profile: profile.map(Box::new),
+            settings,
+            apps,
+            restart_apps_ms: restart_apps_us.map(|us| us.div_ceil(1000)),
+            relay: forces_relay,
+            from: from.map(|from| ImportSource {
+                dir: absolute(from.dir),
+                logs: from.logs.map(absolute),
+            }),
+            publish,
+            no_wire,
+            disks,
+            ..UpRequest::new(name, nodes, servers.server.clone())
+        };
+        if !request.apps.is_empty() {
+            request.allow_long_sessions();
+        }
+        Ok(request)
+    }
+
+    /// Returns the location that a value of `data` names.
+    #[must_use]
+    pub fn data_location(data: &str) -> DataLocation {
+        match data {
+            "auto" => DataLocation::with_enough_space(),
+            "tmpfs" => DataLocation::Tmpfs,
+            "disk" => DataLocation::Disk,
+            dir => DataLocation::Dir(absolute(dir.into())),
+        }
+    }
+}
+
+/// Makes a path absolute, because the supervisor has a different working directory.
+fn absolute(path: PathBuf) -> PathBuf {
+    std::path::absolute(&path).unwrap_or(path)
+}
+
+impl Plan {
+    /// Validates the plan's lab for these servers, and returns the warnings about its settings.
+    ///
+    /// # Errors
+    /// Fails if an option is invalid, or contradicts another option or a step.
+    pub fn validate_lab(&self, servers: &ServerSelection) -> Result<Vec<String>, LabError> {
+        self.validate_request(&self.lab_request(String::new(), servers)?)
+    }
+
+    fn validate_request(&self, request: &UpRequest) -> Result<Vec<String>, LabError> {
+        if let Some(leader) = self
+            .setup
+            .leader
+            .filter(|leader| *leader > NodeId(self.nodes))
+        {
+            let cause = format!(
+                "lab.leader is {leader}, but the voters are n1 to n{}",
+                self.nodes
+            );
+            return Err(LabError::usage(cause).hint("raise --nodes"));
+        }
+        let mut commands = self.steps.iter().filter_map(|step| step.exec_command());
+        commands.try_for_each(private::check_command)?;
+
+        if let Some(id) = self.step_needing_messages() {
+            let cause = format!("step {id:?} needs the messages between the servers");
+            if self.setup.no_wire {
+                return Err(LabError::usage(cause).hint("remove --no-wire"));
+            }
+            if self.setup.settings.has_quorum_tls() {
+                let error = LabError::usage(format!("{cause}, but sslQuorum encrypts them"));
+                return Err(error.hint("add --set sslQuorum=false"));
+            }
+        }
+        Ok([self.setup.import_notes.clone(), request.validate()?].concat())
+    }
+
+    /// Returns the settings of the lab, and those that its steps add, with their real values.
+    pub(crate) fn all_settings(&self) -> Settings {
+        let mut all = self.setup.settings.clone();
+        // The lab does not start with a value that is missing.
+        let _ = private::resolve(&mut all);
+
+        for (_, parsed) in self.parsed_steps() {
+            if let FaultRequest::Restart(restart) = &parsed.request {
+                all.config.extend_from_slice(&restart.changes.set);
+                all.jvm.extend_from_slice(&restart.changes.jvm);
+            }
+        }
+        all
+    }
+
+    /// Returns the id of a step that waits for a message between servers, or withholds one.
+    fn step_needing_messages(&self) -> Option<&str> {
+        let mut steps = self.steps.iter();
+        let waiting = steps.find(|step| matches!(step.when, Some(WhenCondition::Wire(_))));
+        let withholding = self.parsed_steps().find_map(|(step, parsed)| {
+            matches!(parsed.request, FaultRequest::Withhold(_)).then_some(step)
+        });
+        waiting.or(withholding).map(|step| step.id.as_str())
+    }
+
+    /// Returns the request for the plan's lab, with the features that its steps need.
+    fn lab_request(&self, name: String, servers: &ServerSelection) -> Result<UpRequest, LabError> {
+        let mut request = self.lab().request(name, servers)?;
+        request.seed = self.seed.0;
+        request.disks = request.disks.max(self.intercept_mode());
+        request.clocks = self.first_step_skewing_clock().is_some();
+        request.relay = relay::is_needed(self);
+        // The canaries provide the timing, and polling would load the servers that they measure.
+        request.polls_slowly = self.canaries.is_some();
+
+        if self.has_commands() {
+            request.allow_long_sessions();
+        }
+        Ok(request)
+    }
+}
+
+impl Case {
+    /// Like [`Plan::validate_lab`], with the settings that a test command adds.
+    ///
+    /// # Errors
+    /// Fails like that function.
+    pub fn validate_lab(&self) -> Result<Vec<String>, LabError> {
+        self.plan.validate_request(&self.lab_request(0)?)
+    }
+
+    /// Returns the request that starts the case's lab, under a name that is unique on this host.
+    pub(crate) fn lab_request(&self, start_us: u64) -> Result<UpRequest, LabError> {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        let name = format!("run-{}-{}-{number}", self.plan.seed, std::process::id());
+
+        let mut request = self.plan.lab_request(name, &self.servers)?;
+        request.net = self.net;
+        request.asked_us = start_us;
+        request.lease = true;
+        request.timeout_ms = if self.servers.has_apache() {
+            APACHE_STARTUP_TIMEOUT_MS
+        } else {
+            ZKD_STARTUP_TIMEOUT_MS
+        };
+
+        if self.subject.is_some() {
+            request.allow_long_sessions();
+        }
+        Ok(request)
+    }
+}
