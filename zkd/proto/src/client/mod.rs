@@ -98,6 +98,8 @@ struct PendingRequest {
     op: OpCode,
     /// The watch that the request sets.
     watch: Option<(WatchMode, String)>,
+    /// True if the caller handles the response, although the client itself sends such requests.
+    is_raw: bool,
 }
 
 /// Client state machine for one session and its successive connections.
@@ -167,6 +169,18 @@ impl Client {
         &self.session
     }
 
+    /// Makes the next connection resume `session`. The default value requests a new session.
+    pub fn set_session(&mut self, session: SessionState) {
+        self.session = session;
+        self.watches = Watches::default();
+    }
+
+    /// Returns the sequence number of the last request, which is its xid unless that is reserved.
+    #[must_use]
+    pub fn last_xid(&self) -> Xid {
+        Xid(self.last_xid)
+    }
+
     /// Returns the negotiated session timeout, or the requested one before the first handshake.
     #[must_use]
     pub fn timeout_ms(&self) -> i32 {
@@ -219,11 +233,37 @@ impl Client {
         watch: Option<(WatchMode, String)>,
         body: impl FnOnce(&mut Writer<'_>),
     ) -> Xid {
-        // Xids below 1 are reserved.
-        self.last_xid = self.last_xid.checked_add(1).unwrap_or(1);
-        let request_xid = Xid(self.last_xid);
+        let request_xid = self.next_xid();
         self.send(request_xid, op, watch, body);
         request_xid
+    }
+
+    /// Queues a request of any kind, whose response is always reported as [`ClientEvent::Answer`],
+    /// and returns its xid. Pings, `auth` and `setWatches` requests get their reserved xids. The
+    /// client does not restore the request's watches or credentials on a later connection.
+    pub fn send_raw(&mut self, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> Xid {
+        let number = self.next_xid();
+        let xid = match op {
+            OpCode::Ping => xid::PING,
+            OpCode::Auth => xid::AUTH,
+            OpCode::SetWatches | OpCode::SetWatches2 => xid::SET_WATCHES,
+            _ => number,
+        };
+
+        self.output.extend(request(xid, op, body));
+        self.pending.push_back(PendingRequest {
+            xid,
+            op,
+            watch: None,
+            is_raw: true,
+        });
+        xid
+    }
+
+    fn next_xid(&mut self) -> Xid {
+        // Xids below 1 are reserved.
+        self.last_xid = self.last_xid.checked_add(1).unwrap_or(1);
+        Xid(self.last_xid)
     }
 
     fn send(
@@ -234,7 +274,12 @@ impl Client {
         body: impl FnOnce(&mut Writer<'_>),
     ) {
         self.output.extend(request(xid, op, body));
-        self.pending.push_back(PendingRequest { xid, op, watch });
+        self.pending.push_back(PendingRequest {
+            xid,
+            op,
+            watch,
+            is_raw: false,
+        });
     }
 
     /// Adds credentials to this connection and to every later one. The response with xid
@@ -266,12 +311,21 @@ impl Client {
     pub fn on_bytes(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
         self.frames.push(bytes);
         while let Some(frame) = self.frames.take_frame()? {
-            if self.phase == ConnectionPhase::Handshaking {
-                self.on_connect_response(&ConnectResponse::decode(&mut Reader::shared(&frame))?);
-            } else {
-                self.on_frame(&frame)?;
-            }
+            self.on_frame(&frame)?;
         }
+        Ok(())
+    }
+
+    /// Processes one frame without its length prefix, for a caller that has its own
+    /// [`FrameDecoder`] and does not use [`Self::on_bytes`].
+    ///
+    /// # Errors
+    /// Fails if the frame violates the protocol. The caller must then close the connection.
+    pub fn on_frame(&mut self, frame: &Bytes) -> Result<(), DecodeError> {
+        if self.phase != ConnectionPhase::Handshaking {
+            return self.on_reply(frame);
+        }
+        self.on_connect_response(&ConnectResponse::decode(&mut Reader::shared(frame))?);
         Ok(())
     }
 
@@ -343,7 +397,7 @@ impl Client {
         self.events.extend(self.deferred_attached_event.take());
     }
 
-    fn on_frame(&mut self, frame: &Bytes) -> Result<(), DecodeError> {
+    fn on_reply(&mut self, frame: &Bytes) -> Result<(), DecodeError> {
         let mut reader = Reader::shared(frame);
         let header = ReplyHeader::decode(&mut reader)?;
         if header.xid == xid::NOTIFICATION {
@@ -365,12 +419,13 @@ impl Client {
             what: "xid",
             value: header.xid.0.into(),
         })?;
-        if pending.op == OpCode::Sasl {
+        if pending.op == OpCode::Sasl && !pending.is_raw {
             return self.on_token(&header, &mut reader);
         }
 
-        let is_user_request = header.xid.0 > 0;
-        if is_user_request && header.zxid > Zxid::ZERO {
+        // Like the Java client, ignore the zxid in the response to a ping.
+        let is_user_request = header.xid.0 > 0 || pending.is_raw;
+        if is_user_request && header.xid != xid::PING && header.zxid > Zxid::ZERO {
             self.session.last_zxid = header.zxid;
         }
 
@@ -382,13 +437,13 @@ impl Client {
             }
         }
 
-        if header.xid == xid::AUTH && header.err != 0 {
+        if header.xid == xid::AUTH && header.err != 0 && !pending.is_raw {
             // Drop the rejected credentials, or resending them would close the next connection too.
             // Auth responses arrive in order, which identifies the entry.
             let later = self
                 .pending
                 .iter()
-                .filter(|request| request.xid == xid::AUTH);
+                .filter(|request| request.xid == xid::AUTH && !request.is_raw);
             if let Some(rejected) = self.identities.len().checked_sub(later.count() + 1) {
                 self.identities.remove(rejected);
             }

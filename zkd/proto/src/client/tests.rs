@@ -144,6 +144,47 @@ fn expiry_drops_watches_and_keeps_identities() {
 }
 
 #[test]
+fn given_session_is_resumed() {
+    let mut client = Client::new(10_000, false);
+    let session = SessionState {
+        id: SessionId(5),
+        passwd: Bytes::from_static(b"0123456789abcdef"),
+        last_zxid: Zxid(8),
+    };
+    client.set_session(session.clone());
+    client.on_connected();
+    assert_eq!(client.take_output(), session.connect_frame(10_000));
+}
+
+#[test]
+fn raw_requests_are_answered_and_not_repeated() {
+    let mut client = Client::new(10_000, false);
+    client.on_connected();
+    client.on_bytes(&connect_response(5)).unwrap();
+    drain_events(&mut client);
+
+    for (op, expected, zxid, last_zxid) in [
+        (OpCode::Sasl, Xid(1), 0, 0),
+        (OpCode::Auth, xid::AUTH, 0, 0),
+        (OpCode::SetWatches, xid::SET_WATCHES, 7, 7),
+        (OpCode::Ping, xid::PING, 8, 7),
+        (OpCode::Sync, Xid(5), 9, 9),
+    ] {
+        assert_eq!(client.send_raw(op, |_| ()), expected);
+        client.on_bytes(&reply(expected, zxid, 0)).unwrap();
+        let events = drain_events(&mut client);
+        assert!(matches!(&events[..], [ClientEvent::Answer(answer)] if answer.xid == expected));
+        assert_eq!(client.session().last_zxid, Zxid(last_zxid), "{op:?}");
+    }
+
+    client.on_connection_closed();
+    client.on_connected();
+    client.take_output();
+    client.on_bytes(&connect_response(5)).unwrap();
+    assert_eq!(sent_requests(&mut client), []);
+}
+
+#[test]
 fn unsolicited_response_is_an_error() {
     let mut client = Client::new(10_000, false);
     client.on_connected();
