@@ -3,31 +3,28 @@
 //! Unlike the workload's clients, a canary starts on a known server and leaves it only when it
 //! must. Its timeouts are those of Apache ZooKeeper's Java client.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use zkd_proto::error::ErrorCode;
-use zkd_proto::ids::Xid;
-use zkd_proto::jute::{Reader, Record, Writer};
 use zkd_proto::prng::Prng;
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{ReplyHeader, SetDataRequest, xid};
+use zkd_proto::record::proto::xid;
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::id::NodeId;
 use zklab_check::history::OpKind;
 use zklab_net::probe::login::Login;
-use zklab_net::probe::session::SessionError;
+use zklab_net::probe::session::{Response, SessionEvent};
 
-use super::client::CONNECT_TIMEOUT;
-use super::connection::{self, Connection};
+use super::access::{CONNECT_TIMEOUT, describe};
 use super::monitors::{MonitorClient, MonitorContext};
+use super::probe_writer::ProbeWriter;
 use super::request::LoadRequest;
 use super::session_log::{ClientRole, SessionRecorder};
 use super::{LoadHandle, READY_TIMEOUT, SubtreeClient};
@@ -134,28 +131,27 @@ impl Canaries {
         let connected = connecting.join_all().await.into_iter();
         let mut connected = connected.collect::<Result<Vec<_>, _>>()?;
 
-        if let Some((canary, connection)) = connected.first_mut() {
+        if let Some(canary) = connected.first_mut() {
+            let session = &mut canary.client.session;
+            session.set_request_timeout(READY_TIMEOUT);
             let request = LoadRequest::new(OpKind::Create, &parent);
-            let xid = canary.client.next_xid();
-            let created = connection.call(xid, OpCode::Create, |out| request.encode(0, out));
-            let what = || format!("failed to create {parent}");
-            timeout(READY_TIMEOUT, created)
+            let created = session.call(OpCode::Create, |out| request.encode(0, out));
+            created
                 .await
-                .doing(what)?
-                .doing(what)?;
+                .doing(|| format!("failed to create {parent}"))?;
         }
 
         let mut tasks = JoinSet::new();
         let begin = Instant::now();
         let count = connected.len() as f64;
-        for (mut canary, connection) in connected {
+        for mut canary in connected {
             // Spread the writes evenly, so that short pauses are measurable.
             let delay = match canary.activity {
                 Activity::Burst(burst) => Duration::from_micros(burst.at_us),
                 _ => WRITE_INTERVAL.mul_f64(canary.number as f64 / count),
             };
             canary.next_write = begin + delay;
-            tasks.spawn(canary.run(connection));
+            tasks.spawn(canary.run());
         }
 
         Ok(Self {
@@ -233,7 +229,11 @@ fn create_canaries(
             server,
             Duration::from_micros(timeout_us),
         ),
-        parent: parent.to_owned(),
+        writer: match activity {
+            Activity::Burst(burst) => ProbeWriter::Bulk(parent.to_owned(), burst.size),
+            _ => ProbeWriter::Series(format!("{parent}/{number}-")),
+        },
+        write_count: 0,
         number,
         activity,
         next_write: Instant::now(),
@@ -265,8 +265,9 @@ enum ConnectionEnd {
 #[derive(Debug)]
 struct Canary {
     client: MonitorClient,
-    /// Parent of the znodes that the canary creates.
-    parent: String,
+    writer: ProbeWriter,
+    /// Number of writes sent, which is also the number of the last one.
+    write_count: u64,
     number: usize,
     activity: Activity,
     next_write: Instant,
@@ -275,14 +276,14 @@ struct Canary {
 
 impl Canary {
     /// Connects to the canary's own server.
-    async fn connect_first(mut self) -> Result<(Self, Connection), LabError> {
+    async fn connect_first(mut self) -> Result<Self, LabError> {
         let deadline = Instant::now() + READY_TIMEOUT;
         loop {
-            match self.client.open(CONNECT_TIMEOUT).await {
-                Ok(connection) => return Ok((self, connection)),
+            match self.client.connect_within(CONNECT_TIMEOUT).await {
+                Ok(()) => return Ok(self),
                 Err(error) if Instant::now() >= deadline => {
                     let node = self.client.node();
-                    let why = connection::describe(&error);
+                    let why = describe(&error);
                     return Err(LabError::new(
                         Exit::Missed,
                         format!("failed to connect to {node}: {why}"),
@@ -293,9 +294,10 @@ impl Canary {
         }
     }
 
-    async fn run(mut self, mut connection: Connection) -> CanaryLog {
+    async fn run(mut self) -> CanaryLog {
         loop {
-            let end = self.use_connection(connection).await;
+            let end = self.use_connection().await;
+            self.client.session.disconnect();
             if end == ConnectionEnd::Closed {
                 return self.log;
             }
@@ -310,58 +312,53 @@ impl Canary {
             let recorder = &self.client.context.recorder;
             recorder.add_disconnect(ClientRole::Canary, node, at_us);
 
-            let session = self.client.session_id();
-            let reconnected = self.reconnect().await;
+            let session = self.client.session.id();
+            let is_connected = self.reconnect().await;
             let is_expired = end == ConnectionEnd::Expired
-                || reconnected.is_none()
-                || self.client.session_id() != session;
+                || !is_connected
+                || self.client.session.id() != session;
             self.log.disconnects.push(Disconnect {
                 at_us,
                 node,
                 is_expired,
             });
-            match reconnected {
-                Some(new) => connection = new,
-                None => return self.log,
+            if !is_connected {
+                return self.log;
             }
         }
     }
 
-    /// Tries the servers in turn, with a new session once the old one has expired. Returns `None`
+    /// Tries the servers in turn, with a new session once the old one has expired. Returns false
     /// if no server accepts the canary within [`READY_TIMEOUT`] after the workload has stopped.
-    async fn reconnect(&mut self) -> Option<Connection> {
+    async fn reconnect(&mut self) -> bool {
         let client = &mut self.client;
         let count = client.context.servers.len();
-        let session = client.session_id();
+        let session = client.session.id();
         let give_up_at = Instant::now() + client.requested;
 
         while Instant::now() < client.context.workload.deadline() + READY_TIMEOUT {
             sleep(RECONNECT_DELAY).await;
             // Like Curator, assume that the session has expired if it cannot be resumed in time.
-            if client.session_id() == session && Instant::now() >= give_up_at {
+            if client.session.id() == session && Instant::now() >= give_up_at {
                 client.forget_session();
             }
             client.server = (client.server + 1) % count;
-            if let Ok(connection) = client.open(client.requested / count as u32).await {
-                return Some(connection);
+            let limit = client.requested / count as u32;
+            if client.connect_within(limit).await.is_ok() {
+                return true;
             }
         }
-        None
+        false
     }
 
     /// Sends writes and pings until the connection fails or the workload stops. Pings after 1/3 of
     /// the session timeout without a request, and gives up after 2/3 without a response.
-    async fn use_connection(&mut self, mut connection: Connection) -> ConnectionEnd {
-        let third = connection.negotiated_timeout / 3;
-        let node = self.client.node();
-        let mut send_times_us = VecDeque::new();
+    async fn use_connection(&mut self) -> ConnectionEnd {
+        let third = self.client.session.granted_timeout() / 3;
         let mut last_sent = Instant::now();
         let mut last_received = Instant::now();
         let mut is_write_pending = false;
         let mut close_xid = None;
-        let lost = |close_xid: Option<Xid>| {
-            close_xid.map_or(ConnectionEnd::Lost, |_| ConnectionEnd::Closed)
-        };
 
         loop {
             let can_write = close_xid.is_none()
@@ -372,96 +369,82 @@ impl Canary {
                 };
             let must_close = close_xid.is_none() && self.client.context.workload.is_stopped();
 
-            // The loop wakes every `WRITE_INTERVAL`, so this is shortly before the request.
-            let before_us = now_us();
-            let sent = tokio::select! {
+            tokio::select! {
                 biased;
-                frame = connection.frames.recv() => {
-                    let Some(header) = frame.and_then(|(at_us, bytes)| self.on_frame(at_us, &bytes, close_xid)) else {
-                        return lost(close_xid);
+                event = self.client.session.next_event() => {
+                    // A canary sets no watch.
+                    let Ok(SessionEvent::Response(response)) = event else {
+                        break;
                     };
-                    if header.err == ErrorCode::SessionExpired.code() {
+                    if response.err == ErrorCode::SessionExpired.code() {
                         return ConnectionEnd::Expired;
-                    } else if Some(header.xid) == close_xid {
+                    } else if Some(response.xid) == close_xid {
                         return ConnectionEnd::Closed;
                     }
-                    if let Some(sent_us) = send_times_us.pop_front() && header.err == 0 {
-                        self.client.context.recorder.add_contact(self.client.record, node, sent_us, now_us());
-                    }
-                    is_write_pending &= header.xid.0 < 0;
+
+                    self.record_response(&response);
+                    is_write_pending &= response.xid == xid::PING;
                     last_received = Instant::now();
                     continue;
                 }
-                () = sleep_until(last_received + third * 2) => return lost(close_xid),
+                () = sleep_until(last_received + third * 2) => break,
                 () = std::future::ready(()), if must_close => {
-                    let xid = *close_xid.insert(self.client.next_xid());
-                    timeout(third * 2, connection.send(xid, OpCode::CloseSession, |_| ())).await
+                    close_xid = Some(self.client.session.send(OpCode::CloseSession, |_| ()));
                 }
                 () = sleep_until(self.next_write), if can_write => {
                     is_write_pending = true;
-                    timeout(third * 2, self.send_write(&mut connection)).await
+                    self.send_write();
                 }
                 () = sleep_until(last_sent + third) => {
-                    timeout(third * 2, connection.send(xid::PING, OpCode::Ping, |_| ())).await
+                    self.client.session.send(OpCode::Ping, |_| ());
                 }
                 () = sleep(WRITE_INTERVAL) => continue,
-            };
+            }
 
-            if !matches!(sent, Ok(Ok(()))) {
-                return lost(close_xid);
+            if timeout(third * 2, self.client.session.flush())
+                .await
+                .is_err()
+            {
+                break;
             }
             last_sent = Instant::now();
-            send_times_us.push_back(before_us);
+        }
+        close_xid.map_or(ConnectionEnd::Lost, |_| ConnectionEnd::Closed)
+    }
+
+    /// Records the response to a write or a ping.
+    fn record_response(&mut self, response: &Response) {
+        if response.err != 0 {
+            return;
+        }
+        self.client.record_contact(response);
+        if response.xid == xid::PING {
+            return;
+        }
+
+        let at_us = response.at_us;
+        let due_us = self.log.due_us.take().unwrap_or(at_us);
+        self.log.waits_us.push(due_us.min(at_us)..at_us);
+        match self.activity {
+            Activity::Burst(_) => self.log.burst_acked += 1,
+            _ => self.log.created.push(self.writer.path(self.write_count)),
         }
     }
 
-    /// Records a response and returns its header, or `None` if the response is malformed.
-    fn on_frame(
-        &mut self,
-        at_us: u64,
-        bytes: &[u8],
-        close_xid: Option<Xid>,
-    ) -> Option<ReplyHeader> {
-        let header = ReplyHeader::decode(&mut Reader::new(bytes)).ok()?;
-        self.client.session.last_zxid = self.client.session.last_zxid.max(header.zxid);
-        if header.err == 0 && header.xid.0 > 0 && Some(header.xid) != close_xid {
-            let due_us = self.log.due_us.take().unwrap_or(at_us);
-            self.log.waits_us.push(due_us.min(at_us)..at_us);
-
-            match self.activity {
-                Activity::Burst(_) => self.log.burst_acked += 1,
-                _ => self.log.created.push(self.path(header.xid)),
-            }
-        }
-        Some(header)
-    }
-
-    async fn send_write(&mut self, connection: &mut Connection) -> Result<(), SessionError> {
+    fn send_write(&mut self) {
         self.log.due_us.get_or_insert_with(now_us);
-        let xid = self.client.next_xid();
-        if let Activity::Burst(burst) = self.activity {
+        self.write_count += 1;
+        self.writer.send(&mut self.client.session, self.write_count);
+
+        if matches!(self.activity, Activity::Burst(_)) {
             self.log.burst_sent += 1;
-            let request = SetDataRequest {
-                path: self.parent.clone(),
-                data: Some(Bytes::from(vec![b'x'; burst.size])),
-                version: -1,
-            };
-            return connection
-                .send(xid, OpCode::SetData, |out| request.encode(out))
-                .await;
+            return;
         }
+
         // Skip the writes that are overdue, but keep the offset from the other canaries.
         while self.next_write <= Instant::now() {
             self.next_write += WRITE_INTERVAL;
         }
-        let request = LoadRequest::new(OpKind::Create, self.path(xid));
-        let body = |out: &mut Writer<'_>| request.encode(0, out);
-        connection.send(xid, OpCode::Create, body).await
-    }
-
-    /// Returns the path of the znode that the request with this xid creates.
-    fn path(&self, xid: Xid) -> String {
-        format!("{}/{}-{}", self.parent, self.number, xid.0)
     }
 }
 

@@ -11,21 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, sleep_until};
-use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
-use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
+use zkd_proto::jute::{DecodeError, Reader, Writer};
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{ReplyHeader, WatcherEvent, xid};
 use zklab_base::clock::now_us;
 use zklab_base::error::{Exit, LabError};
 use zklab_check::history::{
     EventLine, HistoryLine, OpKind, OpLine, Outcome, SessionLine, WatchEventType,
 };
-use zklab_net::probe::session::SessionError;
+use zklab_net::probe::session::{Response, Session, SessionError, SessionEvent, WatchEvent};
 
-use super::access::ConnectionSettings;
-use super::connection::{Connection, describe};
+use super::access::{CONNECT_TIMEOUT, ConnectionSettings, describe};
 use super::generator::OpGenerator;
 use super::handle::LoadHandle;
 use super::mix::{OpMix, WorkloadOp};
@@ -35,13 +32,8 @@ use super::watches::ActiveWatches;
 
 /// Maximum number of requests in flight per client.
 pub(super) const IN_FLIGHT_MAX: usize = 4;
-/// Timeout for connecting, and for the response to an unrecorded request.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a client checks its timers.
 pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(50);
-
-/// Size of a `ReplyHeader`: xid, zxid and error code.
-const REPLY_HEADER_LENGTH: usize = 16;
 
 /// Request that is in flight.
 #[derive(Debug)]
@@ -61,18 +53,15 @@ pub(super) struct BuiltinClient {
     number: u32,
     addresses: Vec<SocketAddr>,
     access: Arc<ConnectionSettings>,
-    timeout: Duration,
     recorder: Arc<Recorder>,
     generator: OpGenerator,
     watches: ActiveWatches,
-    connection: Option<Connection>,
-    session: SessionState,
-    /// Session timeout that the server last negotiated.
-    negotiated_timeout: Duration,
+    session: Session,
+    /// True from the history's `open` line of a connection until its `lost` line.
+    is_connection_recorded: bool,
     connection_number: u32,
     /// Number of frames received on the current connection.
     frames_received: u32,
-    next_xid: i32,
     pending: VecDeque<PendingRequest>,
     last_received: Instant,
     has_pinged_since_last_input: bool,
@@ -105,16 +94,13 @@ impl BuiltinClient {
             number,
             addresses,
             access,
-            timeout,
             recorder,
             generator,
             watches: ActiveWatches::default(),
-            connection: None,
-            session: SessionState::default(),
-            negotiated_timeout: Duration::ZERO,
+            session: Session::new(timeout, CONNECT_TIMEOUT),
+            is_connection_recorded: false,
             connection_number: 0,
             frames_received: 0,
-            next_xid: 1,
             pending: VecDeque::new(),
             last_received: Instant::now(),
             has_pinged_since_last_input: false,
@@ -137,9 +123,9 @@ impl BuiltinClient {
         let mut due = Instant::now() + interval.mul_f64(f64::from(self.number % 16) / 16.0);
         while !self.is_closed && Instant::now() < handle.deadline() + grace {
             let is_over = Instant::now() >= handle.deadline();
-            if self.connection.is_none() {
+            if !self.session.is_connected() {
                 self.connect().await;
-                if self.connection.is_some()
+                if self.session.is_connected()
                     && self.deliberately_left_server.take().is_some()
                     && !is_over
                 {
@@ -156,14 +142,8 @@ impl BuiltinClient {
             }
 
             let can_send = !is_over && self.pending.len() < IN_FLIGHT_MAX;
-            let Some(conn) = &mut self.connection else {
-                continue;
-            };
             tokio::select! {
-                frame = conn.frames.recv() => match frame {
-                    Some((at, bytes)) => self.on_frame(at, &bytes),
-                    None => self.drop_connection(),
-                },
+                event = self.session.next_event() => self.on_event(event),
                 () = sleep_until(due), if can_send => {
                     // Drop requests that are overdue instead of sending them in a burst.
                     due = (due + interval).max(Instant::now().checked_sub(TICK_INTERVAL).unwrap_or(due));
@@ -172,7 +152,7 @@ impl BuiltinClient {
                 }
                 () = sleep(TICK_INTERVAL) => {}
             }
-            self.keep_alive().await;
+            self.keep_alive();
         }
     }
 
@@ -185,10 +165,10 @@ impl BuiltinClient {
     ) -> bool {
         let mut until = Instant::now() + limit;
         while !requests.is_empty() && Instant::now() < until {
-            let Some(conn) = &mut self.connection else {
+            if !self.session.is_connected() {
                 self.connect().await;
                 continue;
-            };
+            }
 
             let in_flight = self.pending.len();
             if let Some(request) = requests.get(in_flight) {
@@ -197,19 +177,16 @@ impl BuiltinClient {
             }
 
             tokio::select! {
-                frame = conn.frames.recv() => match frame {
-                    Some((at, bytes)) => self.on_frame(at, &bytes),
-                    None => self.drop_connection(),
-                },
+                event = self.session.next_event() => self.on_event(event),
                 () = sleep(TICK_INTERVAL) => {}
             }
 
             // Responses arrive in the order of their requests.
-            if self.connection.is_some() && self.pending.len() < in_flight {
+            if self.session.is_connected() && self.pending.len() < in_flight {
                 requests = &requests[1..];
                 until = Instant::now() + limit;
             }
-            self.keep_alive().await;
+            self.keep_alive();
         }
         requests.is_empty()
     }
@@ -240,23 +217,20 @@ impl BuiltinClient {
         read: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
         until: Instant,
     ) -> Option<Result<(Zxid, T), i32>> {
-        while self.connection.is_none() && Instant::now() < until {
+        while !self.session.is_connected() {
+            if Instant::now() >= until {
+                return None;
+            }
             self.connect().await;
         }
 
-        let number = Xid(self.next_xid);
-        self.next_xid += 1;
-        let connection = self.connection.as_mut()?;
-        if connection.send(number, op, &body).await.is_ok()
-            && let Some((header, bytes)) = self.wait_for_response(number).await
-        {
-            let mut reader = Reader::new(&bytes[REPLY_HEADER_LENGTH..]);
-            self.session.last_zxid = header.zxid.max(self.session.last_zxid);
-            if header.err != 0 {
-                return Some(Err(header.err));
+        let xid = self.session.send(op, body);
+        if let Ok(response) = self.session.receive(xid).await {
+            if response.err != 0 {
+                return Some(Err(response.err));
             }
-            if let Ok(response) = read(&mut reader) {
-                return Some(Ok((header.zxid, response)));
+            if let Ok(value) = read(&mut Reader::new(&response.body)) {
+                return Some(Ok((response.zxid, value)));
             }
         }
 
@@ -264,24 +238,9 @@ impl BuiltinClient {
         None
     }
 
-    /// Skips frames until the response with this xid arrives. Returns `None` on a timeout or a
-    /// broken connection.
-    async fn wait_for_response(&mut self, expected: Xid) -> Option<(ReplyHeader, Vec<u8>)> {
-        let until = Instant::now() + CONNECT_TIMEOUT;
-        loop {
-            let frames = &mut self.connection.as_mut()?.frames;
-            let (_, bytes) = tokio::time::timeout_at(until, frames.recv()).await.ok()??;
-            self.frames_received += 1;
-            let header = ReplyHeader::decode(&mut Reader::new(&bytes)).ok()?;
-            if header.xid == expected {
-                return Some((header, bytes));
-            }
-        }
-    }
-
     /// Closes the session, if there is one, and the connection.
     pub(super) async fn close(&mut self, until: Instant) {
-        if self.connection.is_some() {
+        if self.session.is_connected() {
             // If the request is lost, the session expires instead.
             let close = self.call_unrecorded(OpCode::CloseSession, |_| (), |_| Ok(()), until);
             let _ = close.await;
@@ -291,7 +250,7 @@ impl BuiltinClient {
 
     /// Returns the negotiated session timeout.
     pub(super) fn negotiated_timeout(&self) -> Duration {
-        self.negotiated_timeout
+        self.session.granted_timeout()
     }
 
     /// Returns the error for a request that got no response before its deadline.
@@ -326,14 +285,15 @@ impl BuiltinClient {
             address = *later.unwrap_or(&self.addresses[0]);
         }
 
-        let access = &self.access;
-        let session = &mut self.session;
-        match Connection::open(address, access, session, self.timeout, CONNECT_TIMEOUT).await {
-            Ok(conn) => {
-                self.negotiated_timeout = conn.negotiated_timeout;
-                self.connection = Some(conn);
+        let resumed = self.session.id();
+        let attempt = self
+            .access
+            .connect(&mut self.session, address, CONNECT_TIMEOUT);
+        match (attempt.await, resumed) {
+            (Ok(()), _) => {
                 self.server = Some(address);
                 self.connect_failure = None;
+                self.is_connection_recorded = true;
                 self.connection_number += 1;
                 self.frames_received = 0;
                 self.last_received = Instant::now();
@@ -345,68 +305,64 @@ impl BuiltinClient {
 
                 // Re-register the watches first, so that missed events arrive before any newer
                 // state.
-                if let Some(request) = self.watches.set_watches_request(self.session.last_zxid) {
+                if let Some(request) = self.watches.set_watches_request(self.session.last_zxid()) {
                     self.send(request).await;
                 }
             }
-            Err(SessionError::Expired) if self.session.id != SessionId::NONE => {
-                let mut mark = self.session_line("");
-                mark.conn = 0;
+            (Err(SessionError::Expired), Some(expired)) => {
+                let mark = SessionLine {
+                    session: expired,
+                    conn: 0,
+                    ..self.session_line("")
+                };
                 self.recorder.write(&HistoryLine::Expired(mark));
-                self.session = SessionState::default();
                 self.watches.clear();
             }
-            Err(error) => {
+            (Err(error), _) => {
                 self.connect_failure = Some((address, error));
                 sleep(Duration::from_millis(self.generator.prng.between(5, 40))).await;
             }
         }
     }
 
+    fn session_id(&self) -> SessionId {
+        self.session.id().unwrap_or(SessionId::NONE)
+    }
+
     fn session_line<'a>(&self, node: &'a str) -> SessionLine<'a> {
         SessionLine {
             client: self.number,
-            session: self.session.id,
+            session: self.session_id(),
             conn: self.connection_number,
             at: now_us(),
             node,
         }
     }
 
-    /// Sends a request and returns its operation id.
-    async fn send(&mut self, send: LoadRequest) -> Option<i32> {
-        let conn = self.connection.as_mut()?;
+    /// Sends a recorded request on the current connection.
+    async fn send(&mut self, request: LoadRequest) {
         let id = self.recorder.next_id();
-        let number = Xid(self.next_xid);
-        self.next_xid += 1;
-        let wire_xid = match send.kind {
-            OpKind::Rewatch => xid::SET_WATCHES,
-            _ => number,
-        };
-
-        let t0 = now_us();
-        let sent = conn
-            .send(wire_xid, send.opcode(), |out| send.encode(id, out))
-            .await;
+        let sent_at_us = now_us();
+        let wire_xid = self
+            .session
+            .send(request.opcode(), |out| request.encode(id, out));
         self.pending.push_back(PendingRequest {
             id,
-            xid: number,
+            xid: self.session.last_xid(),
             wire_xid,
-            sent_at_us: t0,
-            request: send,
+            sent_at_us,
+            request,
         });
-
-        if sent.is_err() {
-            self.drop_connection();
-        }
-        Some(id.cast_signed())
+        self.session.flush().await;
     }
 
     /// Drops the connection and records all requests in flight as unknown.
     fn drop_connection(&mut self) {
-        if self.connection.take().is_none() {
+        self.session.disconnect();
+        if !std::mem::take(&mut self.is_connection_recorded) {
             return;
         }
+
         while let Some(pending) = self.pending.pop_front() {
             let mut line = pending.request.to_history_line(pending.id);
             self.fill_request_fields(&pending, &mut line);
@@ -421,20 +377,34 @@ impl BuiltinClient {
 
     fn fill_request_fields(&self, pending: &PendingRequest, line: &mut OpLine<'_>) {
         line.client = self.number;
-        line.session = self.session.id;
+        line.session = self.session_id();
         line.conn = self.connection_number;
         line.xid = pending.xid.0;
         line.t0 = pending.sent_at_us;
     }
 
-    fn on_frame(&mut self, at: u64, bytes: &[u8]) {
+    fn on_event(&mut self, event: Result<SessionEvent, SessionError>) {
         self.frames_received += 1;
         self.last_received = Instant::now();
         self.has_pinged_since_last_input = false;
-        if let Err(error) = self.process_frame(at, bytes) {
-            self.record_malformed(&format!("an undecodable response ({error})"));
-            self.drop_connection();
+
+        let result = match event {
+            Ok(SessionEvent::Response(response)) => self.on_response(&response),
+            Ok(SessionEvent::Watch(watch)) => return self.on_watch_event(&watch),
+            Err(SessionError::Garbled(error)) => Err(error),
+            Err(_) => return self.drop_connection(),
+        };
+        let Err(error) = result else {
+            return;
+        };
+
+        match error {
+            DecodeError::Value { what: "xid", .. } => {
+                self.record_malformed("a response to no pending request");
+            }
+            error => self.record_malformed(&format!("an undecodable response ({error})")),
         }
+        self.drop_connection();
     }
 
     fn validate(&self, request: &LoadRequest, body: &ResponseBody) {
@@ -443,75 +413,65 @@ impl BuiltinClient {
             self.record_malformed(&format!("a wrong {field} for `{kind} {path}`"));
         } else if let Some(field) = body
             .stat
-            .and_then(|it| self.recorder.compare_stat(path, it))
+            .and_then(|stat| self.recorder.compare_stat(path, stat))
         {
             self.record_malformed(&format!("a changed {field} for the same write of {path}"));
         }
     }
 
     fn record_malformed(&self, what: &str) {
-        let server = self.server.map(|it| it.to_string()).unwrap_or_default();
+        let server = self
+            .server
+            .map(|server| server.to_string())
+            .unwrap_or_default();
         self.recorder.record_malformed(format!(
             "client {} received {what} from {server}",
             self.number
         ));
     }
 
-    fn process_frame(&mut self, at: u64, bytes: &[u8]) -> Result<(), DecodeError> {
-        let mut reader = Reader::new(bytes);
-        let header = ReplyHeader::decode(&mut reader)?;
-        if header.xid == xid::NOTIFICATION {
-            let event = WatcherEvent::decode(&mut reader)?;
-            if let Some(what) = WatchEventType::from_code(event.kind) {
-                self.watches.on_event(what, &event.path);
-                let line = EventLine {
-                    client: self.number,
-                    session: self.session.id,
-                    conn: self.connection_number,
-                    pos: self.frames_received,
-                    at,
-                    what,
-                    path: &event.path,
-                    zxid: header.zxid,
-                };
-                self.recorder.write(&HistoryLine::Event(line));
-            }
-            return Ok(());
-        }
+    fn on_watch_event(&mut self, watch: &WatchEvent) {
+        let Some(what) = WatchEventType::from_code(watch.event.kind) else {
+            return;
+        };
 
-        let Some(index) = self
-            .pending
-            .iter()
-            .position(|pending| pending.wire_xid == header.xid)
-        else {
-            if header.xid != xid::PING {
-                self.record_malformed("a response to no pending request");
-            }
+        self.watches.on_event(what, &watch.event.path);
+        self.recorder.write(&HistoryLine::Event(EventLine {
+            client: self.number,
+            session: self.session_id(),
+            conn: self.connection_number,
+            pos: self.frames_received,
+            at: watch.at_us,
+            what,
+            path: &watch.event.path,
+            zxid: watch.zxid,
+        }));
+    }
+
+    fn on_response(&mut self, response: &Response) -> Result<(), DecodeError> {
+        // Only pings are not recorded.
+        let is_answered = |pending: &PendingRequest| pending.wire_xid == response.xid;
+        let Some(index) = self.pending.iter().position(is_answered) else {
             return Ok(());
         };
 
-        let body = {
-            let request = &self.pending[index].request;
-            if header.err == 0 {
-                request.decode_response(&mut reader)?
-            } else {
-                ResponseBody::default()
-            }
+        // A request whose response cannot be decoded stays pending, and is recorded as unknown.
+        let request = &self.pending[index].request;
+        let body = match response.err {
+            0 => request.decode_response(&mut Reader::new(&response.body))?,
+            _ => ResponseBody::default(),
         };
         let Some(pending) = self.pending.remove(index) else {
             return Ok(());
         };
         self.validate(&pending.request, &body);
-        if header.zxid > Zxid::ZERO {
-            self.session.last_zxid = header.zxid;
-        }
 
         let mut line = pending.request.to_history_line(pending.id);
         self.fill_request_fields(&pending, &mut line);
-        line.t1 = at;
+        line.t1 = response.at_us;
         line.pos = self.frames_received;
-        line.zxid = header.zxid;
-        body.fill_history_line(&mut line, header.err);
+        line.zxid = response.zxid;
+        body.fill_history_line(&mut line, response.err);
 
         self.is_closed |= line.kind == OpKind::Close && line.outcome == Outcome::Ok;
         match line.outcome {
@@ -526,7 +486,7 @@ impl BuiltinClient {
         if let Some(version) = body.version() {
             self.generator.record_version(pending.request.path, version);
         }
-        if header.err == ErrorCode::SessionExpired.code() {
+        if response.err == ErrorCode::SessionExpired.code() {
             self.drop_connection();
         }
         Ok(())
@@ -534,18 +494,14 @@ impl BuiltinClient {
 
     /// Sends a ping after 1/3 of the session timeout without input, and drops the connection after
     /// 2/3.
-    async fn keep_alive(&mut self) {
+    fn keep_alive(&mut self) {
         let idle = self.last_received.elapsed();
         let timeout = self.negotiated_timeout();
         if idle > timeout * 2 / 3 {
             self.drop_connection();
         } else if idle > timeout / 3 && !self.has_pinged_since_last_input {
             self.has_pinged_since_last_input = true;
-            if let Some(conn) = &mut self.connection
-                && conn.send(xid::PING, OpCode::Ping, |_| ()).await.is_err()
-            {
-                self.drop_connection();
-            }
+            self.session.send(OpCode::Ping, |_| ());
         }
     }
 

@@ -1,23 +1,25 @@
 //! Workload: clients with real sessions that send a mix of requests and record them in a history.
 //! `writers` provides the continuous writers of the commands, and `monitors` those of a scenario
 //! with its lock holders. `canaries` show how clients that behave like Java's fare.
+//!
+//! Except for `third_party_client`, each client is a policy for a `zklab_net` session.
 
 mod access;
 pub mod canaries;
 mod client;
 mod client_kind;
-mod connection;
 mod generator;
 mod handle;
 mod mix;
 pub mod monitors;
+mod probe_writer;
 mod recorder;
 mod request;
 pub mod request_probe;
 pub mod session_log;
 mod subtree;
 mod third_party_client;
-mod transport;
+mod tls_stream;
 mod watches;
 pub mod writers;
 
@@ -43,6 +45,7 @@ pub use self::client_kind::ClientKind;
 use self::generator::{MULTI_PAIR_COUNT, OpGenerator, REGISTER_COUNT};
 pub use self::handle::LoadHandle;
 pub use self::mix::{OpMix, WorkloadOp};
+pub use self::probe_writer::ProbeWriter;
 use self::recorder::{OpStats, Recorder};
 use self::request::LoadRequest;
 pub use self::subtree::{LeftoverEphemeral, SubtreeClient, probe_server};

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep, timeout};
-use zkd_proto::client::SessionState;
+use tokio::time::{Instant, sleep};
 use zkd_proto::error::ErrorCode;
-use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::ids::Zxid;
 use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
 use zkd_proto::prng::Prng;
 use zkd_proto::record::data::Acl;
@@ -22,11 +21,10 @@ use zklab_base::clock::now_us;
 use zklab_base::error::LabError;
 use zklab_check::history::{FinalLine, HistoryLine, OpKind};
 use zklab_net::probe::login::{Login, is_lockout};
-use zklab_net::probe::session::SessionError;
+use zklab_net::probe::session::{Session, SessionError};
 
-use super::access::ConnectionSettings;
-use super::client::{BuiltinClient, CONNECT_TIMEOUT};
-use super::connection::{self, Connection};
+use super::access::{CONNECT_TIMEOUT, ConnectionSettings, describe};
+use super::client::BuiltinClient;
 use super::generator::OpGenerator;
 use super::recorder::Recorder;
 use super::request::{self, LoadRequest, RequestPart};
@@ -45,18 +43,12 @@ const BATCH_SIZE: usize = 50;
 
 /// Opens, authenticates and closes a session at one server. The error describes what failed.
 pub async fn probe_server(address: SocketAddr, access: &ConnectionSettings) -> Result<(), String> {
-    let mut session = SessionState::default();
-    let opened = Connection::open(
-        address,
-        access,
-        &mut session,
-        SESSION_TIMEOUT,
-        CONNECT_TIMEOUT,
-    );
-    let mut connection = opened.await.map_err(|error| connection::describe(&error))?;
+    let mut session = Session::new(SESSION_TIMEOUT, CONNECT_TIMEOUT);
+    let connected = access.connect(&mut session, address, CONNECT_TIMEOUT).await;
+    connected.map_err(|error| describe(&error))?;
+
     // If the close fails, the session expires instead.
-    let close = connection.call(Xid(1), OpCode::CloseSession, |_| ());
-    let _ = timeout(CONNECT_TIMEOUT, close).await;
+    let _ = session.close().await;
     Ok(())
 }
 

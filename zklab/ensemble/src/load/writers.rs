@@ -18,21 +18,18 @@ use tokio::time::Instant;
 use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::Zxid;
-use zkd_proto::jute::Record;
 use zkd_proto::log;
-use zkd_proto::record::data::Acl;
-use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{CreateRequest, PathVersionRequest};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::LabError;
 use zklab_base::event::{HexZxid, Role};
 use zklab_base::id::NodeId;
 use zklab_net::probe::login::is_lockout;
-use zklab_net::probe::session::{Session, SessionError};
+use zklab_net::probe::session::{Response, Session, SessionError};
 
 use crate::account::length_us;
 use crate::account::write_pause::WriteWaits;
 use crate::cluster::Ensemble;
+use crate::load::probe_writer::ProbeWriter;
 use crate::node::credentials::lockout_error;
 
 /// Session timeout, chosen to be much longer than an election.
@@ -193,10 +190,10 @@ impl ContinuousWriters {
             let path = format!("/zklab-client-{home}-{begin_us}");
             let record = Arc::new(Mutex::new(WriterState::default()));
             clients.push((path.clone(), Arc::clone(&record)));
-            let client = Writer {
+            let client = WritingClient {
                 lab: Arc::clone(lab),
                 home,
-                path,
+                writer: ProbeWriter::Counter(path),
                 shared_state: record,
                 stop: stop.subscribe(),
                 ack_count: ack_count.clone(),
@@ -503,11 +500,11 @@ async fn is_session_alive(record: &Mutex<WriterState>, sessions_lost: u64) -> bo
 
 /// One continuous writer.
 #[derive(Debug)]
-struct Writer {
+struct WritingClient {
     lab: Arc<Ensemble>,
     /// Node to which the writer prefers to connect.
     home: NodeId,
-    path: String,
+    writer: ProbeWriter,
     shared_state: Arc<Mutex<WriterState>>,
     stop: watch::Receiver<bool>,
     ack_count: watch::Sender<u64>,
@@ -515,7 +512,7 @@ struct Writer {
     session_state: Option<SessionState>,
 }
 
-impl Writer {
+impl WritingClient {
     /// Writes until stopped. Returns the session if the writer is connected at that point.
     async fn run(mut self) -> Option<Session> {
         lock(&self.shared_state).stats.clients = 1;
@@ -561,8 +558,8 @@ impl Writer {
     ) -> Option<SessionError> {
         if !lock(&self.shared_state).has_znode {
             match self.create_znode(session).await {
-                Ok(zxid) => self.record_ack(node, zxid, false),
-                Err(SessionError::Refused(code)) if code == NODE_EXISTS => {}
+                Ok(Some(response)) => self.record_ack(node, &response, false),
+                Ok(None) => {}
                 Err(error) => return Some(error),
             }
             lock(&self.shared_state).has_znode = true;
@@ -588,19 +585,13 @@ impl Writer {
                     return None;
                 }
                 record.attempted += 1;
-                record.attempted
+                record.attempted.unsigned_abs()
             };
 
             let begin_us = now_us();
             lock(&self.write_waits).begin_wait(self.home.0.into(), begin_us);
-            match session.set(&self.path, value.to_string().as_bytes()).await {
-                Ok((zxid, _)) => {
-                    let mut record = lock(&self.shared_state);
-                    record.max_write_latency_us =
-                        record.max_write_latency_us.max(now_us() - begin_us);
-                    drop(record);
-                    self.record_ack(node, zxid, true);
-                }
+            match self.writer.write(session, value.into()).await {
+                Ok(response) => self.record_ack(node, &response, true),
                 Err(error) => {
                     lock(&self.shared_state).stats.unknown += 1;
                     return Some(error);
@@ -611,24 +602,14 @@ impl Writer {
         None
     }
 
-    async fn create_znode(&self, session: &mut Session) -> Result<Zxid, SessionError> {
-        let created = session.create_ephemeral(&self.path, b"0").await;
-        let is_local = |code: &i32| *code == ErrorCode::EphemeralOnLocalSession.code();
-        if !matches!(&created, Err(SessionError::Refused(code)) if is_local(code)) {
-            return created;
+    async fn create_znode(&self, session: &mut Session) -> Result<Option<Response>, SessionError> {
+        match self.writer.create_znode(session, true).await {
+            Err(error) if error.has_code(ErrorCode::EphemeralOnLocalSession) => {
+                lock(&self.shared_state).is_persistent = true;
+                self.writer.create_znode(session, false).await
+            }
+            created => created,
         }
-
-        lock(&self.shared_state).is_persistent = true;
-        let request = CreateRequest {
-            path: self.path.clone(),
-            data: Some("0".into()),
-            acl: Some(Acl::open()),
-            flags: 0,
-        };
-        let (zxid, _) = session
-            .call(OpCode::Create, |out| request.encode(out))
-            .await?;
-        Ok(zxid)
     }
 
     async fn delete_persistent_znode(&self, session: &mut Session) {
@@ -636,19 +617,14 @@ impl Writer {
             return;
         }
 
-        let request = PathVersionRequest {
-            path: self.path.clone(),
-            version: -1,
-        };
         // The path is unique, so a znode that stays disturbs no later writer.
-        let _ = session
-            .call(OpCode::Delete, |out| request.encode(out))
-            .await;
+        let _ = session.delete(&self.writer.path(0), -1).await;
     }
 
-    fn record_ack(&self, node: NodeId, zxid: Zxid, is_set_data: bool) {
+    fn record_ack(&self, node: NodeId, response: &Response, is_set_data: bool) {
+        let zxid = response.zxid;
         let ack = AckedWrite {
-            at_us: now_us(),
+            at_us: response.at_us,
             zxid: HexZxid(zxid.0),
             node,
         };
@@ -656,7 +632,11 @@ impl Writer {
         let mut record = lock(&self.shared_state);
         record.stats.acked += 1;
         record.last_acking_node = Some(node);
-        record.acked += i32::from(is_set_data);
+        if is_set_data {
+            let latency_us = response.at_us - response.sent_us;
+            record.max_write_latency_us = record.max_write_latency_us.max(latency_us);
+            record.acked += 1;
+        }
         let newest = record
             .first_ack_per_epoch
             .last()
@@ -725,9 +705,6 @@ impl Writer {
         serving
     }
 }
-
-/// `KeeperException.NodeExists`.
-const NODE_EXISTS: i32 = -110;
 
 #[cfg(test)]
 mod tests {

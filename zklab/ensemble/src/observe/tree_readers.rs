@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use zkd_proto::ids::Zxid;
-use zkd_proto::jute::{Reader, Record};
+use zkd_proto::jute::Record;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{ChildrenStatResponse, DataResponse};
 use zklab_check::trees::{TreeCopy, Znode};
@@ -176,13 +176,13 @@ async fn read_batch<R: Record>(
     let responses = session.read_all(op, &paths).await?;
 
     let mut results = Vec::new();
-    for (path, (header, body)) in paths.into_iter().zip(responses) {
-        let response = match header.err {
-            0 => Some(R::decode(&mut Reader::new(&body))?),
+    for (path, response) in paths.into_iter().zip(responses) {
+        let record = match response.err {
+            0 => Some(response.decode()?),
             NO_NODE => None,
             code => return Err(SessionError::Refused(code)),
         };
-        results.push((path, header.zxid, response));
+        results.push((path, response.zxid, record));
     }
     Ok(results)
 }

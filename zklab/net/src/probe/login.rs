@@ -15,10 +15,9 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
-use zkd_proto::ids::Xid;
-use zkd_proto::jute::{Reader, Record};
+use zkd_proto::jute::Record;
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{AuthPacket, SaslToken, xid};
+use zkd_proto::record::proto::{AuthPacket, SaslToken};
 use zkd_proto::sasl::{CLIENT_REALM, digest_md5};
 use zklab_base::clock::now_us;
 
@@ -42,15 +41,34 @@ pub struct Login {
     file: Option<PathBuf>,
 }
 
-/// Connection that can send a request while no other is in flight.
-pub trait RequestChannel: Send {
-    /// Sends a request, and returns the body of its successful response.
-    fn request(
-        &mut self,
-        xid: Xid,
-        op: OpCode,
-        body: Vec<u8>,
-    ) -> impl Future<Output = Result<Vec<u8>, SessionError>> + Send;
+impl Credentials {
+    /// Returns the credentials with which the user's shell commands run.
+    #[must_use]
+    pub fn for_shell(mut self) -> Self {
+        self.identities.clone_from(&self.shell_identities);
+        self
+    }
+
+    /// Authenticates the session's current connection.
+    ///
+    /// # Errors
+    /// Fails if the server rejects the credentials, or the connection is lost.
+    pub async fn authenticate(&self, session: &mut Session) -> Result<(), SessionError> {
+        // During a rolling change, some servers do not offer SASL yet.
+        if let Some((user, password)) = &self.sasl {
+            log_in_with_sasl(session, user, password, &now_us().to_string()).await?;
+        }
+
+        for (scheme, secret) in &self.identities {
+            let packet = AuthPacket {
+                kind: 0,
+                scheme: Some(scheme.clone()),
+                auth: Some(secret.clone().into()),
+            };
+            session.add_identity(&packet).await?;
+        }
+        Ok(())
+    }
 }
 
 impl Login {
@@ -108,8 +126,9 @@ impl Login {
         resume: Option<&SessionState>,
         request_timeout: Duration,
     ) -> Result<Session, SessionError> {
-        let opened = Session::open_with(connect, session_timeout, resume, request_timeout);
-        let mut session = opened.await?;
+        let mut session = Session::new(session_timeout, request_timeout);
+        session.reset(resume.cloned().unwrap_or_default());
+        session.connect(connect).await?;
         self.authenticate(&mut session).await?;
         Ok(session)
     }
@@ -118,26 +137,8 @@ impl Login {
     ///
     /// # Errors
     /// Fails if the server rejects the credentials, or the connection is lost.
-    pub async fn authenticate(
-        &self,
-        channel: &mut impl RequestChannel,
-    ) -> Result<(), SessionError> {
-        let credentials = self.credentials();
-
-        // During a rolling change, some servers do not offer SASL yet.
-        if let Some((user, password)) = &credentials.sasl {
-            log_in_with_sasl(channel, user, password, &now_us().to_string()).await?;
-        }
-
-        for (scheme, secret) in credentials.identities {
-            let packet = AuthPacket {
-                kind: 0,
-                scheme: Some(scheme),
-                auth: Some(secret.into()),
-            };
-            add_identity(channel, &packet).await?;
-        }
-        Ok(())
+    pub async fn authenticate(&self, session: &mut Session) -> Result<(), SessionError> {
+        self.credentials().authenticate(session).await
     }
 }
 
@@ -149,30 +150,19 @@ pub fn is_lockout(error: &SessionError) -> bool {
     matches!(error, SessionError::Refused(code) if codes.contains(code))
 }
 
-/// Sends an `auth` request.
-///
-/// # Errors
-/// Fails if the server rejects the credentials, or the connection is lost.
-pub async fn add_identity(
-    channel: &mut impl RequestChannel,
-    packet: &AuthPacket,
-) -> Result<(), SessionError> {
-    let response = channel.request(xid::AUTH, OpCode::Auth, packet.to_vec());
-    response.await.map(drop)
-}
-
 /// Runs the DIGEST-MD5 exchange, in which the server must also prove that it has the password.
-/// Returns false if the server does not offer SASL.
+/// Returns false if the server does not offer SASL. The login of `zkd_proto`'s client would fail in
+/// that case, and does not return the error code by which the lab recognizes a lockout.
 ///
 /// # Errors
 /// Fails if either side rejects the other, or the connection is lost.
 pub async fn log_in_with_sasl(
-    channel: &mut impl RequestChannel,
+    session: &mut Session,
     user: &str,
     password: &str,
     cnonce: &str,
 ) -> Result<bool, SessionError> {
-    let Some(challenge) = exchange_token(channel, Bytes::new()).await? else {
+    let Some(challenge) = exchange_token(session, Bytes::new()).await? else {
         return Ok(false);
     };
 
@@ -180,7 +170,7 @@ pub async fn log_in_with_sasl(
     let (response, proof) =
         digest_md5::compute_client_response(&challenge, CLIENT_REALM, user, &password, cnonce)
             .map_err(|error| io::Error::other(error.to_string()))?;
-    match exchange_token(channel, response.into()).await? {
+    match exchange_token(session, response.into()).await? {
         Some(token) if token == proof => Ok(true),
         Some(_) => Err(io::Error::other("the server's proof of the password is invalid").into()),
         None => Err(SessionError::Refused(ErrorCode::AuthFailed.code())),
@@ -188,10 +178,10 @@ pub async fn log_in_with_sasl(
 }
 
 async fn exchange_token(
-    channel: &mut impl RequestChannel,
+    session: &mut Session,
     token: Bytes,
 ) -> Result<Option<Bytes>, SessionError> {
     let token = SaslToken { token: Some(token) };
-    let body = channel.request(Xid(1), OpCode::Sasl, token.to_vec());
-    Ok(SaslToken::decode(&mut Reader::new(&body.await?))?.token)
+    let response = session.call(OpCode::Sasl, |out| token.encode(out)).await?;
+    Ok(response.decode::<SaslToken>()?.token)
 }

@@ -58,20 +58,37 @@ pub async fn first_accepting_session(
     servers: &[SocketAddr],
     time_limit: Duration,
 ) -> Option<SocketAddr> {
-    let mut waiting = servers.iter().copied();
-    let mut attempts = JoinSet::new();
+    let attempts = servers.iter().map(|&server| async move {
+        let accepts = accepts_session(server, time_limit).await;
+        accepts.then_some(server).ok_or(())
+    });
+    let attempts = Vec::from_iter(attempts);
+    first_success(attempts, NEXT_SERVER_DELAY).await.ok()
+}
+
+/// Returns the result of the first attempt that succeeds, and cancels the others. The next attempt
+/// starts when one fails, or after `delay`.
+///
+/// # Errors
+/// Returns the errors in the order of their occurrence if every attempt fails.
+pub async fn first_success<T: Send + 'static, E: Send + 'static>(
+    attempts: Vec<impl Future<Output = Result<T, E>> + Send + 'static>,
+    delay: Duration,
+) -> Result<T, Vec<E>> {
+    let mut waiting = attempts.into_iter();
+    let mut running = JoinSet::new();
+    let mut errors = Vec::new();
     loop {
         match waiting.next() {
-            Some(server) => {
-                attempts.spawn(async move {
-                    accepts_session(server, time_limit).await.then_some(server)
-                });
-            }
-            None if attempts.is_empty() => return None,
+            Some(attempt) => drop(running.spawn(attempt)),
+            None if running.is_empty() => return Err(errors),
             None => {}
         }
-        if let Ok(Some(Ok(Some(server)))) = timeout(NEXT_SERVER_DELAY, attempts.join_next()).await {
-            return Some(server);
+
+        match timeout(delay, running.join_next()).await {
+            Ok(Some(Ok(Ok(result)))) => return Ok(result),
+            Ok(Some(Ok(Err(error)))) => errors.push(error),
+            _ => {}
         }
     }
 }

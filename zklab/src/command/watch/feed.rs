@@ -16,6 +16,7 @@ use zklab_base::event::LabEvent;
 use zklab_ensemble::account::Account;
 use zklab_ensemble::cluster::status::Status;
 use zklab_ensemble::fault::step::{StepOptions, parse};
+use zklab_ensemble::load::ProbeWriter;
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{FaultReply, FaultResponse};
@@ -87,7 +88,7 @@ pub(super) fn start(
         .filter_map(|node| node.addr.parse().ok())
         .collect();
     let login = root.lab_dir(lab)?.login();
-    let path = format!("/zklab-watch-{}", std::process::id());
+    let writer = ProbeWriter::Counter(format!("/zklab-watch-{}", std::process::id()));
     let sender = updates.clone();
     spawn("watch-probe", move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -98,7 +99,7 @@ pub(super) fn start(
         runtime.block_on(async {
             tokio::select! {
                 () = wait_for_signal() => { let _ = sender.send(Update::Ended(None)); }
-                () = run_write_probe(&addresses, &login, &path, probing, &sender) => {}
+                () = run_write_probe(&addresses, &login, &writer, probing, &sender) => {}
             }
         });
     })
@@ -162,7 +163,7 @@ async fn wait_for_signal() {
 async fn run_write_probe(
     addresses: &[SocketAddr],
     login: &Login,
-    path: &str,
+    writer: &ProbeWriter,
     probing: bool,
     updates: &Sender<Update>,
 ) {
@@ -181,7 +182,7 @@ async fn run_write_probe(
                 &mut session,
                 addresses,
                 login,
-                path,
+                writer,
                 failover_after
             ));
             let mut report_after = REPORT_WRITE_PENDING_AFTER;
@@ -219,12 +220,12 @@ async fn write_through_any_server(
     session: &mut Option<Session>,
     addresses: &[SocketAddr],
     login: &Login,
-    path: &str,
+    writer: &ProbeWriter,
     failover_after: Duration,
 ) -> Duration {
     let begun = Instant::now();
     if let Some(mut open) = session.take()
-        && let Ok(Ok(_)) = timeout(failover_after, open.set(path, b"")).await
+        && let Ok(Ok(_)) = timeout(failover_after, writer.write(&mut open, 0)).await
     {
         *session = Some(open);
         return begun.elapsed();
@@ -233,16 +234,14 @@ async fn write_through_any_server(
     let mut attempts = JoinSet::new();
     for (index, address) in (0..).zip(addresses) {
         let address = *address;
-        let path = path.to_owned();
+        let writer = writer.clone();
         let login = login.clone();
         attempts.spawn(async move {
             // Stagger the attempts, so that a healthy ensemble gets only one.
             tokio::time::sleep(SERVER_ATTEMPT_STAGGER * index).await;
             loop {
                 let begun = Instant::now();
-                if let Ok(mut open) = open_session(address, &login, &path).await
-                    && open.set(&path, b"").await.is_ok()
-                {
+                if let Ok(open) = connect_and_write(address, &login, &writer).await {
                     return (open, begun.elapsed());
                 }
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -260,20 +259,19 @@ async fn write_through_any_server(
     }
 }
 
-async fn open_session(
+async fn connect_and_write(
     address: SocketAddr,
     login: &Login,
-    path: &str,
+    writer: &ProbeWriter,
 ) -> Result<Session, SessionError> {
-    // NodeExists: an earlier session of the probe has not expired yet, and its znode can be reused.
-    const EXISTS: i32 = -110;
     let mut session = login
         .open(address, SESSION_TIMEOUT, None, ATTEMPT_TIMEOUT)
         .await?;
-    match session.create_ephemeral(path, b"").await {
-        Ok(_) | Err(SessionError::Refused(EXISTS)) => Ok(session),
-        Err(error) => Err(error),
-    }
+
+    // The znode of an earlier session of the probe, which has not expired yet, can be reused.
+    writer.create_znode(&mut session, true).await?;
+    writer.write(&mut session, 0).await?;
+    Ok(session)
 }
 
 /// Sends a scenario step to the supervisor from a new thread. The result arrives as

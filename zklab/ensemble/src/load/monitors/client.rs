@@ -1,4 +1,4 @@
-//! The session of a monitor or a canary. Records its start, its expiry and every answered `call`.
+//! The session of a monitor or a canary. Records its start, its expiry and its contacts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,17 +6,15 @@ use std::time::Duration;
 use tokio::time::timeout;
 use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
-use zkd_proto::ids::{SessionId, Xid};
+use zkd_proto::ids::Xid;
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::xid;
 use zklab_base::clock::now_us;
 use zklab_base::id::NodeId;
-use zklab_net::probe::session::SessionError;
+use zklab_net::probe::session::{Response, Session, SessionError};
 use zklab_net::relay::HexSessionId;
 
 use super::MonitorContext;
-use crate::load::client::CONNECT_TIMEOUT;
-use crate::load::connection::{Connection, Response};
+use crate::load::access::CONNECT_TIMEOUT;
 use crate::load::request::LoadRequest;
 use crate::load::session_log::{ClientRole, SessionIndex};
 
@@ -32,15 +30,11 @@ pub(in crate::load) struct MonitorClient {
     pub(in crate::load) server: usize,
     /// The record of the current session, once there is one.
     pub(in crate::load) record: SessionIndex,
-    /// The timeout that the server granted.
-    pub(super) granted: Duration,
     /// The session whose lock the client watches on its current connection.
     pub(super) watched: Option<HexSessionId>,
     /// The timeout that the client asks for.
     pub(in crate::load) requested: Duration,
-    pub(in crate::load) session: SessionState,
-    connection: Option<Connection>,
-    last_xid: i32,
+    pub(in crate::load) session: Session,
 }
 
 impl MonitorClient {
@@ -56,139 +50,108 @@ impl MonitorClient {
             home,
             server: home,
             record: SessionIndex::default(),
-            granted: session_timeout,
             watched: None,
             requested: session_timeout,
-            session: SessionState::default(),
-            connection: None,
-            last_xid: 0,
+            session: Session::new(session_timeout, CONNECT_TIMEOUT),
         }
     }
 
-    /// Opens the connection for [`Self::call`], which has one request in flight.
+    /// Connects with the default timeout.
     pub(super) async fn connect(&mut self) -> Result<(), SessionError> {
-        self.connection = Some(self.open(CONNECT_TIMEOUT).await?);
-        self.watched = None;
-        Ok(())
+        self.connect_within(CONNECT_TIMEOUT).await
     }
 
     /// Resumes the session on the current server, or opens one if there is none.
-    pub(in crate::load) async fn open(
+    pub(in crate::load) async fn connect_within(
         &mut self,
         limit: Duration,
-    ) -> Result<Connection, SessionError> {
-        let is_new = self.session_id().is_none();
+    ) -> Result<(), SessionError> {
+        let MonitorContext {
+            servers,
+            access,
+            recorder,
+            ..
+        } = &*self.context;
+        let is_new = self.session.id().is_none();
         let asked_us = now_us();
-        let opened = Connection::open(
-            self.context.servers[self.server].1,
-            &self.context.access,
-            &mut self.session,
-            self.requested,
-            limit,
-        )
-        .await;
-        if matches!(opened, Err(SessionError::Expired)) && !is_new {
-            self.context.recorder.mark_expired(self.record, now_us());
-            self.forget_session();
-        }
-        let connection = opened?;
 
-        if is_new {
-            let id = self.session.id;
-            let recorder = &self.context.recorder;
-            self.granted = connection.negotiated_timeout;
-            self.record = recorder.open(id, self.role, self.requested, self.granted, asked_us);
+        let address = servers[self.server].1;
+        let connected = access.connect(&mut self.session, address, limit).await;
+        if matches!(connected, Err(SessionError::Expired)) && !is_new {
+            recorder.mark_expired(self.record, now_us());
         }
-        Ok(connection)
+        connected?;
+
+        let granted = self.session.granted_timeout();
+        if is_new && let Some(id) = self.session.id() {
+            self.record = recorder.open(id, self.role, self.requested, granted, asked_us);
+        }
+        self.watched = None;
+
+        // Like the Java client, give up a connection after 2/3 of the session timeout.
+        self.session.set_request_timeout(granted * 2 / 3);
+        Ok(())
     }
 
-    pub(super) fn disconnect(&mut self) {
-        self.connection = None;
-    }
-
-    /// Sends a request, or a ping for `None`. A response with the code 0 or `expected` is a contact.
-    /// Like the Java client, gives up the connection after 2/3 of the session timeout.
+    /// Sends a request, or a ping for `None`, and then works like [`Self::receive`].
     pub(super) async fn call(
         &mut self,
         request: Option<&LoadRequest>,
         expected: Option<ErrorCode>,
     ) -> Result<Response, SessionError> {
-        let mut connection = self.connection.take().ok_or(SessionError::Silent)?;
-        let (xid, opcode) = match request {
-            Some(request) => (self.next_xid(), request.opcode()),
-            None => (xid::PING, OpCode::Ping),
+        let xid = match request {
+            Some(request) => self
+                .session
+                .send(request.opcode(), |out| request.encode(0, out)),
+            None => self.session.send(OpCode::Ping, |_| ()),
         };
+        self.receive(xid, expected).await
+    }
 
-        let sent_us = now_us();
-        let exchange = connection.exchange(xid, opcode, |out| {
-            if let Some(request) = request {
-                request.encode(0, out);
-            }
-        });
-        let exchanged = timeout(self.granted * 2 / 3, exchange).await;
-        let response = exchanged.unwrap_or(Err(SessionError::Silent))?;
-        self.session.last_zxid = self.session.last_zxid.max(response.header.zxid);
+    /// Waits for a response, which is a contact if it has the code 0 or `expected`. Disconnects if
+    /// none arrives in time.
+    pub(super) async fn receive(
+        &mut self,
+        xid: Xid,
+        expected: Option<ErrorCode>,
+    ) -> Result<Response, SessionError> {
+        let received = self.session.receive(xid).await;
+        let response = received.inspect_err(|_| self.session.disconnect())?;
 
         // The next handshake shows whether the session has expired.
-        let code = response.header.err;
+        let code = response.err;
         let ends_connection = [ErrorCode::SessionExpired, ErrorCode::SessionMoved];
-        if !ends_connection.map(ErrorCode::code).contains(&code) {
-            self.connection = Some(connection);
+        if ends_connection.map(ErrorCode::code).contains(&code) {
+            self.session.disconnect();
         }
         if code != 0 && Some(code) != expected.map(ErrorCode::code) {
             return Err(SessionError::Refused(code));
         }
 
-        let recorder = &self.context.recorder;
-        recorder.add_contact(self.record, self.node(), sent_us, response.at_us);
+        self.record_contact(&response);
         Ok(response)
     }
 
-    /// Waits for `duration`, or until the server sends an event or closes the connection.
-    pub(super) async fn wait_while_connected(&mut self, duration: Duration) {
-        let Some(connection) = &mut self.connection else {
-            return;
-        };
-        match timeout(duration, connection.frames.recv()).await {
-            Ok(Some(_)) => connection.has_event = true,
-            Ok(None) => self.disconnect(),
-            Err(_) => {}
-        }
+    /// Records that the current server has answered a request as one of a live session.
+    pub(in crate::load) fn record_contact(&self, response: &Response) {
+        let recorder = &self.context.recorder;
+        recorder.add_contact(self.record, self.node(), response.sent_us, response.at_us);
     }
 
-    /// Returns true if a watch event has arrived on this connection since the last call.
-    pub(super) fn take_event(&mut self) -> bool {
-        match &mut self.connection {
-            Some(connection) => std::mem::take(&mut connection.has_event),
-            None => false,
-        }
+    /// Waits for `duration`, or until the server sends an event or the connection ends.
+    pub(super) async fn wait_while_connected(&mut self, duration: Duration) {
+        let _ = timeout(duration, self.session.next_event()).await;
     }
 
     /// Closes the session. If the request is lost, the session expires instead.
     pub(super) async fn close(mut self) {
-        if let Some(mut connection) = self.connection.take() {
-            let close = connection.call(self.next_xid(), OpCode::CloseSession, |_| ());
-            let _ = timeout(CONNECT_TIMEOUT, close).await;
-        }
+        self.session.set_request_timeout(CONNECT_TIMEOUT);
+        let _ = self.session.close().await;
     }
 
     /// Leaves the session to its expiry, so that the next connection opens a new one.
     pub(in crate::load) fn forget_session(&mut self) {
-        self.disconnect();
-        self.session = SessionState::default();
-    }
-
-    pub(in crate::load) fn next_xid(&mut self) -> Xid {
-        self.last_xid = self.last_xid % i32::MAX + 1;
-        Xid(self.last_xid)
-    }
-
-    pub(super) fn is_connected(&self) -> bool {
-        self.connection.is_some()
-    }
-
-    pub(in crate::load) fn session_id(&self) -> Option<SessionId> {
-        Some(self.session.id).filter(|id| *id != SessionId::NONE)
+        self.session.reset(SessionState::default());
     }
 
     pub(in crate::load) fn node(&self) -> NodeId {

@@ -10,7 +10,6 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use zkd_proto::error::ErrorCode;
-use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::proto::ChildrenStatResponse;
 use zklab_base::clock::now_us;
 use zklab_base::event::HexZxid;
@@ -79,7 +78,7 @@ pub(super) async fn abandon_lock(mut client: MonitorClient, starting: StartToken
 async fn stay_silent_until_expiry(mut client: MonitorClient) {
     let recorder = client.context.recorder.clone();
     if client.role == ClientRole::CrashedHolder {
-        client.disconnect();
+        client.session.disconnect();
     }
     recorder.mark_silent(client.record, now_us());
 
@@ -100,9 +99,9 @@ async fn acquire_lock(client: &mut MonitorClient, mut starting: StartToken) -> b
 
         // After a lost response, the zxid of the lock is unknown. Each session costs the ensemble
         // two transactions, so the next one opens only when this one is due to expire.
-        if client.session_id().is_some() {
+        if client.session.id().is_some() {
             client.forget_session();
-            sleep(client.granted).await;
+            sleep(client.session.granted_timeout()).await;
         }
         select_next_server(client).await;
     }
@@ -110,12 +109,12 @@ async fn acquire_lock(client: &mut MonitorClient, mut starting: StartToken) -> b
 }
 
 async fn create_lock(client: &mut MonitorClient) -> Result<(), SessionError> {
-    let id = client.session_id().ok_or(SessionError::Expired)?;
+    let id = client.session.id().ok_or(SessionError::Expired)?;
     let mut lock = LoadRequest::new(OpKind::Create, format!("{LOCKS_PATH}/{:x}", id.0));
     lock.ephemeral = true;
 
     let mut response = client.call(Some(&lock), Some(ErrorCode::NoNode)).await?;
-    if response.header.err != 0 {
+    if response.err != 0 {
         let parent = LoadRequest::new(OpKind::Create, LOCKS_PATH);
         client
             .call(Some(&parent), Some(ErrorCode::NodeExists))
@@ -123,15 +122,15 @@ async fn create_lock(client: &mut MonitorClient) -> Result<(), SessionError> {
         response = client.call(Some(&lock), None).await?;
     }
 
-    let zxid = HexZxid(response.header.zxid.0);
+    let zxid = HexZxid(response.zxid.0);
     client.context.recorder.mark_locked(client.record, zxid);
     Ok(())
 }
 
 /// Keeps the session alive until a server reports that it has expired.
 async fn keep_session(client: &mut MonitorClient) {
-    while client.session_id().is_some() {
-        if !client.is_connected() && client.connect().await.is_err() {
+    while client.session.id().is_some() {
+        if !client.session.is_connected() && client.connect().await.is_err() {
             select_next_server(client).await;
             continue;
         }
@@ -140,10 +139,10 @@ async fn keep_session(client: &mut MonitorClient) {
         let sent_us = now_us();
         let interval = if client.role == ClientRole::ReadingHolder {
             let _ = list_locks(client).await;
-            client.granted.min(client.requested) / READS_PER_TIMEOUT
+            client.session.granted_timeout().min(client.requested) / READS_PER_TIMEOUT
         } else {
             let _ = client.call(None, None).await;
-            client.granted / PINGS_PER_TIMEOUT
+            client.session.granted_timeout() / PINGS_PER_TIMEOUT
         };
         let elapsed = Duration::from_micros(now_us() - sent_us);
         client
@@ -152,10 +151,10 @@ async fn keep_session(client: &mut MonitorClient) {
 
         // Without the return, a server that has failed once would have no holder at its next fault.
         let home_ack_us = client.context.last_acks_us[client.home].load(Ordering::Relaxed);
-        if !client.is_connected() {
+        if !client.session.is_connected() {
             select_next_server(client).await;
         } else if client.server != client.home && home_ack_us > sent_us {
-            client.disconnect();
+            client.session.disconnect();
             client.server = client.home;
         }
     }
@@ -169,7 +168,7 @@ async fn select_next_server(client: &mut MonitorClient) {
 async fn list_locks(client: &mut MonitorClient) -> Result<(), SessionError> {
     let request = LoadRequest::new(OpKind::Children, LOCKS_PATH);
     let response = client.call(Some(&request), None).await?;
-    let listed = ChildrenStatResponse::decode(&mut Reader::new(&response.body))?;
+    let listed: ChildrenStatResponse = response.decode()?;
 
     let mut holders = Vec::new();
     for name in &listed.children {
@@ -196,7 +195,7 @@ async fn watch_abandoned_lock(
 ) -> Result<(), SessionError> {
     let recorder = client.context.recorder.clone();
     if let Some(released) = client.watched.take_if(|id| !holders.contains(id))
-        && !client.take_event()
+        && !client.session.take_watch_event()
     {
         recorder.add_missed_event(released, client.node());
     }

@@ -21,7 +21,7 @@ use zklab_net::probe::login::Login;
 
 pub(super) use self::client::MonitorClient;
 use super::LoadHandle;
-use super::client::CONNECT_TIMEOUT;
+use super::access::CONNECT_TIMEOUT;
 use super::session_log::{ClientRole, SessionRecorder};
 use crate::load::ConnectionSettings;
 

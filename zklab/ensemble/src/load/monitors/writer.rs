@@ -1,21 +1,15 @@
 //! The writer that stays on one server. It never waits for another, so one of the writers notices at
 //! once when the ensemble commits again.
-//!
-//! It sets a znode that does not exist. That changes no data and fires no watch, but the server
-//! responds only after a quorum has logged and committed the error transaction.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use zkd_proto::error::ErrorCode;
 use zklab_base::clock::now_us;
-use zklab_check::history::OpKind;
 
 use super::client::MonitorClient;
 use super::{MonitorContext, StartToken, WRITE_INTERVAL};
-use crate::load::request::LoadRequest;
-use crate::load::request_probe::ABSENT_PATH;
+use crate::load::probe_writer::ProbeWriter;
 
 /// Interval between attempts to connect while other servers acknowledge writes. Apache ZooKeeper
 /// logs each attempt that it rejects.
@@ -24,22 +18,23 @@ const UNHURRIED_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// Writes until the workload stops, and then closes the session.
 pub(super) async fn write_until_stopped(mut client: MonitorClient, mut starting: StartToken) {
     let context = client.context.clone();
-    let request = LoadRequest::new(OpKind::Set, ABSENT_PATH);
+    let writer = ProbeWriter::Absent;
 
     while !context.workload.is_stopped() {
-        if !client.is_connected() && client.connect().await.is_err() {
+        if !client.session.is_connected() && client.connect().await.is_err() {
             starting.take();
             wait_before_retry(&context).await;
             continue;
         }
 
-        let result = client.call(Some(&request), Some(ErrorCode::NoNode)).await;
+        let xid = writer.send(&mut client.session, 0);
+        let result = client.receive(xid, writer.expected_error()).await;
         starting.take();
         if let Ok(response) = result {
             context.last_acks_us[client.home].store(response.at_us, Ordering::Relaxed);
         }
 
-        if client.is_connected() {
+        if client.session.is_connected() {
             context.write_turns.lock().await.tick().await;
         } else {
             let node = client.node();

@@ -128,7 +128,7 @@ async fn read_root_acl(
     login: &Login,
 ) -> Result<Vec<Acl>, SessionError> {
     let mut session = login.open(address, timeout, None, timeout).await?;
-    let (_, body) = session.call(OpCode::GetAcl, |out| out.string("/")).await?;
+    let body = session.read(OpCode::GetAcl, "/").await?.body;
     session.close().await?;
     Ok(Reader::new(&body).vector("acl")?.unwrap_or_default())
 }

@@ -19,11 +19,8 @@ use zklab_net::probe::session::{Session, SessionError};
 
 pub use self::features::ServerFeatures;
 pub use self::script_client::probe_semantics;
+use super::probe_writer::ABSENT_PATH;
 use super::request::{LoadRequest, RequestPart};
-
-/// A path without a parent. A write to it changes nothing and needs no permission, but the server
-/// responds only after a quorum has committed its error transaction.
-pub(super) const ABSENT_PATH: &str = "/zklab-absent/znode";
 
 /// Reason why a probe's request did not get its correct response.
 #[derive(Debug)]
@@ -116,14 +113,12 @@ async fn send_each_kind(
         let mut pending = Vec::new();
         for &kind in batch {
             let request = request_without_effect(kind);
-            let xid = session
-                .send(request.opcode(), |out| request.encode(0, out))
-                .await;
-            pending.push((xid.map_err(|error| failed(kind.as_str(), error))?, request));
+            let xid = session.send(request.opcode(), |out| request.encode(0, out));
+            pending.push((xid, request));
         }
         for (xid, request) in pending {
             match receive(&mut session, xid, &request).await {
-                Err(SessionError::Refused(code)) if code == ErrorCode::NoNode.code() => {}
+                Err(error) if error.has_code(ErrorCode::NoNode) => {}
                 result => result.map_err(|error| failed(request.kind.as_str(), error))?,
             }
         }
@@ -150,8 +145,11 @@ async fn receive(
     xid: Xid,
     request: &LoadRequest,
 ) -> Result<(), SessionError> {
-    let (_, body) = session.receive(xid).await?;
-    match request.decode_response(&mut Reader::new(&body))?.code {
+    let response = session.receive(xid).await?.into_success()?;
+    match request
+        .decode_response(&mut Reader::new(&response.body))?
+        .code
+    {
         0 => Ok(()),
         code => Err(SessionError::Refused(code)),
     }

@@ -3,17 +3,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use zkd_proto::client::{SessionState, request};
+use tokio::time::{Instant, timeout_at};
+use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::{Xid, Zxid};
 use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{ReplyHeader, SetWatches, WatcherEvent, xid};
+use zkd_proto::record::proto::SetWatches;
 use zklab_check::history::WatchEventType;
-use zklab_net::probe::login::{Login, RequestChannel};
-use zklab_net::probe::session::{SessionError, handshake, read_frame};
+use zklab_net::probe::login::Login;
+use zklab_net::probe::session::{Response, Session, SessionError, SessionEvent};
 
 use super::model::{SubtreeModel, compare, verify_failed_multi};
 use super::script::{RelativePath, SCRIPT, ScriptAction, ScriptRequest, ScriptStep};
@@ -26,11 +26,8 @@ struct ScriptClient {
     address: SocketAddr,
     timeout: Duration,
     login: Login,
-    stream: TcpStream,
-    session: SessionState,
+    session: Session,
     model: SubtreeModel,
-    /// The xid of the last request.
-    xid: Xid,
     /// The last zxid that the client had seen when it reconnected.
     reconnect_zxid: Zxid,
     /// Descriptions of the watch events that no step has taken yet.
@@ -57,18 +54,15 @@ async fn run_script(
     features: &ServerFeatures,
     batch_max: usize,
 ) -> ProbeResult {
-    let mut session = SessionState::default();
-    let opened = handshake(address, &mut session, timeout, timeout).await;
+    let opened = Session::open(address, timeout, None, timeout).await;
+    let session = opened.map_err(|error| ("connect".to_owned(), error.into()))?;
+    let id = session.session_state().id;
     let mut client = ScriptClient {
         address,
         timeout,
         login: features.login.clone().unwrap_or_default(),
-        stream: opened
-            .map_err(|error| ("connect".to_owned(), error.into()))?
-            .0,
-        model: SubtreeModel::new(probe_path(session.id), session.id),
         session,
-        xid: Xid(0),
+        model: SubtreeModel::new(probe_path(id), id),
         reconnect_zxid: Zxid::ZERO,
         events: Vec::new(),
     };
@@ -86,8 +80,8 @@ async fn run_script(
     client.run_batch(&batch).await?;
 
     // Nothing follows that depends on this request. If it is lost, the session expires instead.
-    let close = request(client.next_xid(), OpCode::CloseSession, |_| ());
-    let _ = client.write(&close).await;
+    client.session.send(OpCode::CloseSession, |_| ());
+    client.session.flush().await;
     Ok(())
 }
 
@@ -96,26 +90,6 @@ fn steps_for(features: &ServerFeatures) -> Vec<ScriptStep> {
     let steps = parts.flat_map(|(_, steps)| *steps).copied();
     let is_forbidden = |action| matches!(action, ScriptAction::Request(_, Some(ErrorCode::NoAuth)));
     Vec::from_iter(steps.filter(|(action, _)| features.checks_acls() || !is_forbidden(*action)))
-}
-
-impl RequestChannel for ScriptClient {
-    async fn request(
-        &mut self,
-        xid: Xid,
-        op: OpCode,
-        body: Vec<u8>,
-    ) -> Result<Vec<u8>, SessionError> {
-        // The response to an `auth` request has no zxid.
-        let last_zxid = self.session.last_zxid;
-        self.write(&request(xid, op, |out| out.raw(&body))).await?;
-        let response = self.receive(xid).await;
-        self.session.last_zxid = last_zxid;
-
-        response.map_err(|error| match error {
-            ProbeError::Failed(error) => error,
-            ProbeError::Wrong(text) => std::io::Error::other(text).into(),
-        })
-    }
 }
 
 impl ScriptClient {
@@ -130,18 +104,9 @@ impl ScriptClient {
         }
     }
 
-    fn next_xid(&mut self) -> Xid {
-        self.xid.0 += 1;
-        self.xid
-    }
-
     /// Sends the requests of these steps together, and then verifies each response.
     async fn run_batch(&mut self, steps: &[ScriptStep]) -> ProbeResult {
-        let mut xids = Vec::new();
-        for (action, _) in steps {
-            let sent = self.send(*action).await;
-            xids.push(sent.map_err(|error| (self.describe(*action), error))?);
-        }
+        let xids = Vec::from_iter(steps.iter().map(|(action, _)| self.send(*action)));
 
         for (index, (action, events)) in steps.iter().enumerate() {
             // A server may apply several writes, and send their events, before their responses.
@@ -157,19 +122,12 @@ impl ScriptClient {
     }
 
     /// Sends the request of an action, if it has one, and returns the xid.
-    async fn send(&mut self, action: ScriptAction) -> Result<Xid, ProbeError> {
+    fn send(&mut self, action: ScriptAction) -> Xid {
         let opcode = action.opcode();
-        let xid = match opcode {
-            OpCode::Ping => xid::PING,
-            OpCode::Auth => xid::AUTH,
-            OpCode::SetWatches | OpCode::SetWatches2 => xid::SET_WATCHES,
-            _ => self.next_xid(),
-        };
-
-        let frame = match action {
-            ScriptAction::Request(sent, _) => {
-                request(xid, opcode, |out| self.model.encode(sent, out))
-            }
+        match action {
+            ScriptAction::Request(sent, _) => self
+                .session
+                .send(opcode, |out| self.model.encode(sent, out)),
             ScriptAction::SetWatches(lists) => {
                 let [data, exist, child] =
                     lists.map(|paths| paths.iter().map(|path| self.model.absolute(path)).collect());
@@ -179,13 +137,11 @@ impl ScriptClient {
                     exist,
                     child,
                 };
-                request(xid, opcode, |out| body.encode(out))
+                self.session.send(opcode, |out| body.encode(out))
             }
-            ScriptAction::Close => request(xid, opcode, |_| ()),
-            ScriptAction::Reconnect => return Ok(xid),
-        };
-        self.write(&frame).await?;
-        Ok(xid)
+            ScriptAction::Close => self.session.send(opcode, |_| ()),
+            ScriptAction::Reconnect => self.session.last_xid(),
+        }
     }
 
     /// Verifies the response to an action's request, and does the rest of the action.
@@ -195,8 +151,8 @@ impl ScriptClient {
             ScriptAction::SetWatches(_) => self.receive(xid).await.map(drop),
             ScriptAction::Reconnect => self.reconnect().await,
             ScriptAction::Close => {
-                self.receive(xid).await?;
-                self.replace_session().await
+                let response = self.receive(xid).await?;
+                self.replace_session(response.zxid).await
             }
         }
     }
@@ -230,7 +186,7 @@ impl ScriptClient {
         sent: ScriptRequest,
         error: Option<ErrorCode>,
     ) -> Result<(), ProbeError> {
-        let body = match self.receive(xid).await {
+        let response = match self.receive(xid).await {
             Err(ProbeError::Failed(SessionError::Refused(code)))
                 if Some(code) == error.map(ErrorCode::code) =>
             {
@@ -239,9 +195,9 @@ impl ScriptClient {
             other => other?,
         };
 
-        let from = &mut Reader::new(&body);
+        let from = &mut Reader::new(&response.body);
         match (sent, error) {
-            (_, None) => self.model.apply(sent, self.session.last_zxid, from),
+            (_, None) => self.model.apply(sent, response.zxid, from),
             (ScriptRequest::Multi(parts), Some(error)) => {
                 verify_failed_multi(parts, error.code(), from)
             }
@@ -249,81 +205,77 @@ impl ScriptClient {
         }
     }
 
-    async fn write(&mut self, frame: &[u8]) -> Result<(), SessionError> {
-        Ok(self.stream.write_all(frame).await?)
-    }
-
-    /// Collects the watch events before the next response, which must have this xid, and returns
-    /// its body.
-    async fn receive(&mut self, xid: Xid) -> Result<Vec<u8>, ProbeError> {
-        let deadline = tokio::time::Instant::now() + self.timeout;
+    /// Collects the watch events before the next response, which must have this xid and no error.
+    async fn receive(&mut self, xid: Xid) -> Result<Response, ProbeError> {
+        let deadline = Instant::now() + self.timeout;
         loop {
-            let frame = tokio::time::timeout_at(deadline, read_frame(&mut self.stream)).await;
-            let frame = frame.unwrap_or(Err(SessionError::Silent))?;
-            let mut from = Reader::new(&frame);
-            let header = ReplyHeader::decode(&mut from)?;
-
-            if header.xid == xid::NOTIFICATION {
-                let event = WatcherEvent::decode(&mut from)?;
-                compare("watch event with the state", event.state, SYNC_CONNECTED)?;
-                let what =
-                    WatchEventType::from_code(event.kind).map_or("unknown", |kind| kind.as_str());
-                self.events.push(format!("{what} {}", event.path));
-                continue;
+            let event = timeout_at(deadline, self.session.next_event()).await;
+            match event.unwrap_or(Err(SessionError::Silent)) {
+                Ok(SessionEvent::Watch(watch)) => {
+                    let event = watch.event;
+                    compare("watch event with the state", event.state, SYNC_CONNECTED)?;
+                    let what = WatchEventType::from_code(event.kind);
+                    let what = what.map_or("unknown", |kind| kind.as_str());
+                    self.events.push(format!("{what} {}", event.path));
+                }
+                Ok(SessionEvent::Response(response)) => {
+                    compare("xid", response.xid.0, xid.0)?;
+                    return match response.err {
+                        0 => Ok(response),
+                        code => Err(SessionError::Refused(code).into()),
+                    };
+                }
+                // An invalid response is a wrong one, not a missing one.
+                Err(SessionError::Garbled(error)) => return Err(error.into()),
+                Err(error) => return Err(error.into()),
             }
-
-            compare("xid", header.xid.0, xid.0)?;
-            if header.err != 0 {
-                return Err(SessionError::Refused(header.err).into());
-            }
-            self.session.last_zxid = header.zxid;
-            return Ok(from.rest().to_vec());
         }
     }
 
     async fn reconnect(&mut self) -> Result<(), ProbeError> {
-        self.reconnect_zxid = self.session.last_zxid;
-        let mut ahead = self.session.clone();
+        let state = self.session.session_state();
+        self.reconnect_zxid = state.last_zxid;
+
+        let mut ahead = state.clone();
         ahead.last_zxid.0 += i64::from(i32::MAX);
-        self.expect_refusal(ahead, "a client that has seen a later zxid")
+        self.expect_refusal(&ahead, "a client that has seen a later zxid")
             .await?;
+
         let stranger = SessionState {
-            id: self.session.id,
+            id: state.id,
             ..SessionState::default()
         };
-        self.expect_refusal(stranger, "a wrong session password")
+        self.expect_refusal(&stranger, "a wrong session password")
             .await?;
-        let id = self.session.id;
+
         self.connect().await?;
-        compare("session", self.session.id, id)
+        compare("session", self.session.session_state().id, state.id)
     }
 
-    async fn replace_session(&mut self) -> Result<(), ProbeError> {
-        let closed = std::mem::take(&mut self.session);
-        let close_zxid = closed.last_zxid;
-        self.expect_refusal(closed, "a closed session").await?;
+    async fn replace_session(&mut self, close_zxid: Zxid) -> Result<(), ProbeError> {
+        let closed = self.session.session_state();
+        self.expect_refusal(&closed, "a closed session").await?;
 
+        self.session.reset(SessionState::default());
         self.connect().await?;
-        self.model.replace_session(close_zxid, self.session.id);
+        let id = self.session.session_state().id;
+        self.model.replace_session(close_zxid, id);
         Ok(())
     }
 
     async fn connect(&mut self) -> Result<(), ProbeError> {
-        (self.stream, _) =
-            handshake(self.address, &mut self.session, self.timeout, self.timeout).await?;
+        self.session
+            .connect(TcpStream::connect(self.address))
+            .await?;
         self.authenticate().await
     }
 
     async fn authenticate(&mut self) -> Result<(), ProbeError> {
-        Ok(self.login.clone().authenticate(self).await?)
+        Ok(self.login.authenticate(&mut self.session).await?)
     }
 
-    async fn expect_refusal(
-        &self,
-        mut session: SessionState,
-        what: &str,
-    ) -> Result<(), ProbeError> {
-        match handshake(self.address, &mut session, self.timeout, self.timeout).await {
+    async fn expect_refusal(&self, state: &SessionState, what: &str) -> Result<(), ProbeError> {
+        match Session::open(self.address, self.timeout, Some(state), self.timeout).await {
             Ok(_) => Err(ProbeError::Wrong(format!("the server accepted {what}"))),
             Err(SessionError::Expired | SessionError::Broken(_)) => Ok(()),
             Err(error) => Err(error.into()),

@@ -15,14 +15,14 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::Zxid;
-use zkd_proto::jute::{Reader, Record};
+use zkd_proto::jute::Record;
 use zkd_proto::record::data::Acl;
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{AclResponse, DataResponse, ReplyHeader};
+use zkd_proto::record::proto::{AclResponse, DataResponse};
 use zkd_state::tree::{DataTree, EphemeralKind};
 use zklab_base::event::Role;
 use zklab_base::id::NodeId;
-use zklab_net::probe::session::{Session, SessionError};
+use zklab_net::probe::session::{Response, Session, SessionError};
 
 pub(crate) use self::client_writes::ClientWrites;
 use crate::cluster::Ensemble;
@@ -280,13 +280,11 @@ impl ImportedZnodes {
 }
 
 /// Decodes a response, or returns the error `NoNode` or `NoAuth` that it has instead.
-fn decode<R: Record>(
-    (header, body): &(ReplyHeader, Vec<u8>),
-) -> Result<Result<R, ErrorCode>, SessionError> {
-    match ErrorCode::from_code(header.err) {
-        _ if header.err == 0 => Ok(Ok(R::decode(&mut Reader::new(body))?)),
+fn decode<R: Record>(response: &Response) -> Result<Result<R, ErrorCode>, SessionError> {
+    match ErrorCode::from_code(response.err) {
+        _ if response.err == 0 => Ok(Ok(response.decode()?)),
         Some(code @ (ErrorCode::NoNode | ErrorCode::NoAuth)) => Ok(Err(code)),
-        _ => Err(SessionError::Refused(header.err)),
+        _ => Err(SessionError::Refused(response.err)),
     }
 }
 

@@ -11,14 +11,12 @@ use bytes::Bytes;
 use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::SessionId;
-use zkd_proto::jute::{Reader, Record};
+use zkd_proto::jute::Record;
 use zkd_proto::password::session_password;
 use zkd_proto::path::parent;
 use zkd_proto::record::data::Acl;
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{
-    AclResponse, CreateRequest, PathRequest, PathVersionRequest, SetAclRequest, SetDataRequest,
-};
+use zkd_proto::record::proto::{AclResponse, CreateRequest, SetAclRequest, SetDataRequest};
 use zklab_net::probe::login::Login;
 use zklab_net::probe::session::{Session, SessionError};
 
@@ -155,7 +153,7 @@ impl TreeEditor {
         let mut current = self.read().await?;
         for _ in 0..PASSES_MAX {
             for path in saved.surplus_in(&current, fidelity) {
-                unless_raced(delete(&mut self.session, &path).await)?;
+                unless_raced(self.session.delete(&path, -1).await)?;
                 current.0.remove(&path);
             }
             self.write(saved, &current, containers).await?;
@@ -175,9 +173,8 @@ impl TreeEditor {
 
     async fn read_znode(&mut self, path: &str) -> Result<(SavedZnode, Vec<String>), SessionError> {
         let found = self.session.get(path).await?;
-        let request = PathRequest { path: path.into() };
-        let acl = self.session.call(OpCode::GetAcl, |out| request.encode(out));
-        let acl = AclResponse::decode(&mut Reader::new(&acl.await?.1))?.acl;
+        let response = self.session.read(OpCode::GetAcl, path).await?;
+        let acl = response.decode::<AclResponse>()?.acl;
         let children = match found.stat.num_children {
             0 => Vec::new(),
             _ => self.session.children(path).await?.1,
@@ -261,7 +258,7 @@ impl TreeEditor {
         let filler = format!("{path}/{FILLER_NAME}");
         for _ in 0..deleted {
             create(&mut self.session, &filler, znode, 0).await?;
-            delete(&mut self.session, &filler).await?;
+            self.session.delete(&filler, -1).await?;
         }
         Ok(())
     }
@@ -300,13 +297,6 @@ async fn set_data(
     changed.await.map(drop)
 }
 
-async fn delete(session: &mut Session, path: &str) -> Result<(), SessionError> {
-    let (path, version) = (path.to_owned(), -1);
-    let request = PathVersionRequest { path, version };
-    let deleted = session.call(OpCode::Delete, |out| request.encode(out));
-    deleted.await.map(drop)
-}
-
 /// Turns the errors that a concurrent change by a client causes into `None`.
 fn unless_raced<T>(result: Result<T, SessionError>) -> Result<Option<T>, SessionError> {
     let races = [
@@ -315,7 +305,7 @@ fn unless_raced<T>(result: Result<T, SessionError>) -> Result<Option<T>, Session
         ErrorCode::NotEmpty,
     ];
     match result {
-        Err(SessionError::Refused(code)) if races.iter().any(|it| it.code() == code) => Ok(None),
+        Err(error) if races.iter().any(|race| error.has_code(*race)) => Ok(None),
         other => other.map(Some),
     }
 }
