@@ -33,6 +33,7 @@ mod results_dir;
 mod run;
 mod scenario;
 mod seed;
+mod short_forms;
 mod start;
 mod target_lab;
 mod test;

@@ -93,6 +93,7 @@ fn clients_follow_a_rolling_change_to_required_sasl() {
     let create = ["cli", "-server", address.as_str().unwrap(), "create", "/a"];
     let anonymous = Command::new(zkd).args(create).output().unwrap();
     assert!(!anonymous.status.success());
+    assert_eq!(lab.json("cli create /a 1")["stat"]["data_length"], 1);
     lab.expect(0, "kill-leader --restart");
     lab.expect(0, "down");
 }
