@@ -41,11 +41,11 @@ pub use self::artifacts::record::{
 pub use self::artifacts::timestamp::utc_timestamp;
 pub use self::lab::existing::ExistingLab;
 pub use self::lab::progress::CaseProgress;
+pub use self::lab::request::up_request;
 pub use self::observe::host_monitor::HostMonitor;
 pub use self::plan::Plan;
 pub use self::runner::{Case, ServerSelection, run, shell_path};
 pub use self::spec::Scenario;
 pub use self::spec::expect::ExpectationResult;
-pub use self::spec::lab::LabDescription;
 pub use self::verdict::exits::unexpected_exit;
 pub use self::verdict::recompute_verdict;

@@ -41,7 +41,7 @@ pub use self::pcap::PcapArgs;
 pub use self::report::{ReportArgs, WatchArgs};
 pub use self::run::RunArgs;
 pub use self::test::TestArgs;
-pub use self::value::{duration, parse_node_server};
+pub use self::value::duration;
 
 /// Run ZooKeeper ensembles on one host, inject faults and check consistency
 #[derive(Debug, Parser)]

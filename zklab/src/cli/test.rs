@@ -13,7 +13,7 @@ use super::run::{FirstSeed, KeepPolicy};
 use super::value::duration;
 
 /// Options that describe one run with its own faults or one lab, which a sweep does not have.
-const NOT_IN_SWEEP: [&str; 5] = ["scenario", "chaos", "calm", "every", "no_relay"];
+const NOT_IN_SWEEP: [&str; 5] = ["scenario", "chaos", "calm", "every", "no-relay"];
 
 /// Arguments of `zklab test`.
 #[derive(Debug, Args)]
@@ -89,7 +89,7 @@ pub struct TestArgs {
     pub(crate) faults: Vec<String>,
     /// Fail if the traffic shows a suspicious pattern, and exit with 4 if no fault reached the
     /// application, a kind of fault missed a service, or a case of a sweep passed only by a guess
-    #[arg(long, conflicts_with = "no_relay")]
+    #[arg(long, conflicts_with = "no-relay")]
     pub(crate) strict: bool,
     #[command(flatten)]
     pub(crate) service: ServiceArgs,

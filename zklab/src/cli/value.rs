@@ -1,4 +1,4 @@
-//! Parsers for command-line values: `n3=PATH`, zxids, ratios and directories. The duration parser
+//! Parsers for command-line values: nodes, zxids, ratios and directories. The duration parser
 //! is re-exported from `clock`.
 
 use std::time::{Duration, UNIX_EPOCH};
@@ -13,17 +13,6 @@ use zklab_ensemble::cluster::select::expand_numbers;
 /// Parses a node, such as `n3` or `3`.
 pub(super) fn parse_node(text: &str) -> Result<NodeId, String> {
     expand_numbers(text).parse()
-}
-
-/// Parses a node and its server, such as `n3=PATH`.
-///
-/// # Errors
-/// Fails if the text has another form.
-pub fn parse_node_server(text: &str) -> Result<(NodeId, String), String> {
-    let (node, server) = text
-        .split_once('=')
-        .ok_or_else(|| format!("{text:?} is not of the form n3=PATH"))?;
-    Ok((parse_node(node)?, server.to_owned()))
 }
 
 /// Parses a hexadecimal zxid, such as `0x100000003`.

@@ -12,9 +12,7 @@ use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_scenario::artifacts::record::ScheduleLine;
 use zklab_scenario::spec::chaos::{ChaosRounds, ChaosSpec};
-use zklab_scenario::{
-    Case, ExistingLab, LabDescription, Plan, Scenario, ServerSelection, shell_join,
-};
+use zklab_scenario::{Case, ExistingLab, Plan, Scenario, ServerSelection, shell_join, up_request};
 
 use super::again::{STALL_LIMIT_US, case, run_options};
 use super::queue::CaseQueue;
@@ -135,10 +133,7 @@ impl RoundSource {
             return Ok(Self::RunningLab(Box::new(existing), Box::new(scenario)));
         }
 
-        let describe = |tick_us| {
-            LabDescription::with_defaults(args.lab.voters(), tick_us, |lab| args.lab.apply(lab))
-        };
-        let lab = describe(0);
+        let lab = args.lab.describe(0);
         if args.only_round.is_none() {
             lab.check_several_labs(false)?;
         }
@@ -158,7 +153,7 @@ impl RoundSource {
 
         let mut warnings = BTreeSet::new();
         for tick_ms in rounds.ticks_ms() {
-            let request = describe(tick_ms * 1000).request(String::new(), &servers)?;
+            let request = up_request(String::new(), args.lab.describe(tick_ms * 1000), &servers)?;
             warnings.extend(request.validate()?);
         }
         for warning in warnings {

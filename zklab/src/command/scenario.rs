@@ -120,7 +120,7 @@ impl SavedLab {
 /// Writes the lab's options and its actions so far to a new scenario file.
 pub(super) fn save_lab(context: &Context, file: &Path) -> Result<SavedLab, LabError> {
     let report: CommandsReport = context.request_supervisor(&Request::Commands)?;
-    let presence: Vec<AppPresence> = if report.up.apps.is_empty() {
+    let presence: Vec<AppPresence> = if report.up.lab.setup.apps.is_empty() {
         Vec::new()
     } else {
         context.request_supervisor(&Request::Presence)?
@@ -215,12 +215,12 @@ fn validate_lab(plan: &Plan) -> Result<Vec<String>, LabError> {
         cause: format!("{}: {}", plan.file, error.cause),
         ..error
     };
-    let error = match plan.validate_lab(&ServerSelection::kinds_of(&plan.setup)) {
-        Err(error) if plan.setup.server.is_none() => error,
+    let error = match plan.validate_lab(&ServerSelection::kinds_of(&plan.lab.setup)) {
+        Err(error) if plan.lab.setup.server.is_none() => error,
         result => return result.map_err(in_file),
     };
 
-    let mut setup = plan.setup.clone();
+    let mut setup = plan.lab.setup.clone();
     setup.server = Some("apache".to_owned());
     let mut warnings = (plan.validate_lab(&ServerSelection::kinds_of(&setup))).map_err(in_file)?;
     warnings.push(format!("zkd cannot run this lab: {}", error.cause));

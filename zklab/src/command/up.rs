@@ -8,12 +8,13 @@ use nix::sys::signal::{SigSet, Signal};
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_ensemble::node::ServerKind;
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
+use zklab_ensemble::supervisor::description::LabDescription;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{
     DownReport, ProgressMessage, Request, UpReport, UpRequest,
 };
 use zklab_net::links::NetKind;
-use zklab_scenario::{LabDescription, ServerSelection};
+use zklab_scenario::{ServerSelection, up_request};
 
 use super::{Context, hangup};
 use crate::cli::UpArgs;
@@ -33,7 +34,7 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, LabEr
     // The report of the started lab has the warnings.
     let request = build_up_request(context, &args)?;
     request.validate()?;
-    let net = request.net;
+    let net = request.lab.net;
     let is_attached = request.lease;
     let request = Request::Up(Box::new(request));
 
@@ -72,8 +73,7 @@ pub(super) fn run(context: &mut Context, mut args: UpArgs) -> Result<Exit, LabEr
 
 /// Builds the request for the supervisor.
 fn build_up_request(context: &Context, args: &UpArgs) -> Result<UpRequest, LabError> {
-    let mut lab =
-        LabDescription::with_defaults(args.lab.voters(), TICK_US, |lab| args.lab.apply(lab));
+    let mut lab = args.lab.describe(TICK_US);
     let servers = find_servers(&lab)?;
     if args.lab.net.is_none() {
         lab.net = default_network(&lab, &servers);
@@ -96,7 +96,7 @@ fn build_up_request(context: &Context, args: &UpArgs) -> Result<UpRequest, LabEr
         // With a lease, the lab stops however this process exits.
         lease: args.attach,
         owner: args.owner,
-        ..lab.request(context.lab.clone(), &servers)?
+        ..up_request(context.lab.clone(), lab, &servers)?
     })
 }
 

@@ -96,7 +96,8 @@ fn wait_until_serving(context: &Context, args: &WaitArgs) -> Result<Exit, LabErr
     }
 
     let commands: Option<CommandsReport> = context.request_supervisor(&Request::Commands).ok();
-    let has_serving_leader = commands.is_none_or(|report| report.up.settings.has_serving_leader());
+    let has_serving_leader =
+        commands.is_none_or(|report| report.up.lab.setup.settings.has_serving_leader());
     let work = async {
         if is_quorum {
             wait_for_any_serving(&servers, changes).await

@@ -18,7 +18,6 @@ use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_base::event::HexZxid;
 
-use super::protocol::ImportedData;
 use crate::disk::free_space;
 use crate::node::private_files;
 use crate::observe::imported_znodes::ImportedZnodes;
@@ -40,6 +39,30 @@ pub struct ImportSource {
     /// The server's `dataLogDir` or its `version-2` subdirectory, if it differs from `dataDir`.
     #[serde(default)]
     pub logs: Option<PathBuf>,
+}
+
+/// Description of the data that was imported into a lab.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ImportedData {
+    /// Source directory of the snapshots.
+    pub dir: PathBuf,
+    /// Source directory of the transaction logs, if it is a different one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub logs: Option<PathBuf>,
+    /// Whether any transaction log was found.
+    pub has_logs: bool,
+    /// The zxid of the last transaction.
+    pub zxid: HexZxid,
+    /// Number of znodes.
+    pub znodes: u64,
+    /// Why zklab cannot load the data, although the servers can. `zxid` and `znodes` are then 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreadable: Option<String>,
+    /// Whether the servers have the lab's super user, whose password `zklab env` prints.
+    #[serde(default)]
+    pub has_lab_super_user: bool,
+    /// Time to copy the data for all servers, in milliseconds.
+    pub ms: f64,
 }
 
 /// The files to import and their directories.

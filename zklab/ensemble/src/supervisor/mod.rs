@@ -11,6 +11,7 @@ mod apps;
 pub mod client;
 pub mod command_log;
 pub mod config_import;
+pub mod description;
 mod election_results;
 mod faults;
 mod first_use;
@@ -431,8 +432,8 @@ impl Lab {
         lab_facts::record_start(&ensemble, request.profile.as_deref());
         ensemble.set_fault_seed(request.seed);
         let _ = ensemble.relay().login.set(dir.login());
-        if request.relay {
-            if let Some(port) = request.publish {
+        if request.lab.setup.forces_relay {
+            if let Some(port) = request.lab.setup.publish {
                 let _ = ensemble.relay().published_port.set(port);
             }
             ensemble.enable_relay(&dir.log_file().with_file_name(zklab_net::relay::TRACE_FILE))?;
@@ -464,7 +465,7 @@ impl Lab {
         tokio::spawn(catch_up::record_catch_ups_until_down(weak.clone()));
 
         let wire = Arc::new(PacketObserverState::default());
-        if !request.no_wire {
+        if !request.lab.setup.no_wire {
             packet_events::start_packet_observer(&ensemble, &wire)?;
         }
         // A benchmark is left undisturbed.

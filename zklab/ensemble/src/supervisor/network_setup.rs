@@ -20,17 +20,17 @@ pub(super) fn create(
     nodes: &[NodeId],
 ) -> Result<(Box<dyn Network>, Option<String>), LabError> {
     let ports = PortRequest {
-        localhost: match request.publish {
+        localhost: match request.lab.setup.publish {
             // The relay opens these ports itself.
-            Some(_) if request.relay => LocalhostPorts::None,
+            Some(_) if request.lab.setup.forces_relay => LocalhostPorts::None,
             Some(port) => LocalhostPorts::From(port),
             None => LocalhostPorts::FirstFree,
         },
-        others: request.settings.opened_ports(),
+        others: request.lab.setup.settings.opened_ports(),
     };
 
     let mut last_error = None;
-    for &kind in request.net.backends_to_try() {
+    for &kind in request.lab.net.backends_to_try() {
         let failure = match kind {
             NetKind::Loopback => {
                 let why = last_error.map(|failure: LabError| failure.cause);
@@ -46,7 +46,7 @@ pub(super) fn create(
                 Err(failure) => failure,
             },
             // The attempt could be fatal, if a seccomp filter is what denied the privileges.
-            _ if request.net == NetKind::Auto && links::needs_user_namespace() => continue,
+            _ if request.lab.net == NetKind::Auto && links::needs_user_namespace() => continue,
             _ => match NamespacedNetwork::create(kind, nodes, request.seed) {
                 Ok(mut net) => {
                     net.forward(&ports)?;

@@ -66,19 +66,20 @@ pub type LabParts = (LabSpec, Vec<NodeSpec>, Box<dyn Network>);
 /// Fails if the request is invalid, or the network or the data directory is unavailable.
 pub(crate) fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabParts, LabError> {
     request.validate()?;
-    if request.disks != InterceptMode::No {
+    let lab = &request.lab;
+    if lab.setup.disks != InterceptMode::No {
         crate::disk::check_host_support()?;
     }
 
     let data_dir = root.data_dir(&request.data, &request.name)?;
     if matches!(request.data, DataLocation::Tmpfs) {
-        memory::check_space_to_start(&data_dir, request.nodes + request.observers)?;
+        memory::check_space_to_start(&data_dir, lab.total_nodes())?;
     }
 
-    let nodes: Vec<NodeSpec> = (1..=request.nodes + request.observers)
+    let nodes: Vec<NodeSpec> = (1..=lab.total_nodes())
         .map(|number| NodeSpec {
             id: NodeId(number),
-            membership: if number <= request.nodes {
+            membership: if number <= lab.nodes {
                 VotingRole::Voter
             } else {
                 VotingRole::Observer
@@ -89,7 +90,7 @@ pub(crate) fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabP
         .collect();
     if let Some(old) = nodes
         .iter()
-        .find(|node| request.from.is_some() && node.data_dir().exists())
+        .find(|node| lab.setup.from.is_some() && node.data_dir().exists())
     {
         return Err(LabError::usage(format!(
             "{} already contains data, which --from would replace; nothing was changed",
@@ -100,13 +101,13 @@ pub(crate) fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabP
 
     let ids: Vec<NodeId> = nodes.iter().map(|node| node.id).collect();
     let (net, no_links) = network_setup::create(request, &ids)?;
-    for index in 0..request.apps.len() {
+    for index in 0..lab.setup.apps.len() {
         net.admit(network_slot(index))?;
     }
 
     // A directory of `--data` keeps an earlier lab's import.
     let has_imported_data =
-        request.from.is_some() || nodes.iter().any(|node| node.import_marker().exists());
+        lab.setup.from.is_some() || nodes.iter().any(|node| node.import_marker().exists());
     let super_user = if has_imported_data {
         credentials::draw_super_user()?
     } else {
@@ -117,19 +118,20 @@ pub(crate) fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabP
         has_imported_data,
         super_user,
         name: request.name.clone(),
-        tick_ms: request.tick_ms,
+        tick_ms: lab.tick_ms(),
         data_dir,
         keep_data: matches!(request.data, DataLocation::Dir(_)),
-        disks: request.disks,
+        disks: lab.setup.disks,
         no_links,
         is_measured: request.is_measured,
         polls_slowly: request.polls_slowly,
         // Following skewed clocks slows down the servers' system calls slightly, so it is opt-in.
         follows_clocks: request.clocks && seccomp::check_support().is_ok(),
-        settings: request.settings.clone(),
+        settings: lab.setup.settings.clone(),
         // The login and the log paths are filled in once the lab directory exists.
         login: Login::default(),
-        apps: request
+        apps: lab
+            .setup
             .apps
             .iter()
             .map(|app| (app.clone(), PathBuf::new()))
@@ -191,7 +193,7 @@ async fn start_servers(
     let is_new = (nodes.iter()).all(|node| !node.data_dir().exists());
     ensemble.write_configuration()?;
     for node in nodes.iter().filter(|_| is_new) {
-        config::allow_new_database(node, &request.settings)?;
+        config::allow_new_database(node, &request.lab.setup.settings)?;
     }
 
     let mut steps = Vec::new();
@@ -228,7 +230,7 @@ async fn start_servers(
         report.phases.insert(1, ("data".to_owned(), from.ms));
     }
     report.from = from.map(|from| ImportedData {
-        has_lab_super_user: request.settings.allows_lab_super_user(),
+        has_lab_super_user: request.lab.setup.settings.allows_lab_super_user(),
         ..from
     });
     report.doubts = request.setting_warnings()?;
@@ -295,9 +297,9 @@ pub(super) async fn start_apps(
     }
 
     for app in &ensemble.apps {
-        if let Some(delay_ms) = request.restart_apps_ms {
+        if let Some(delay_us) = request.lab.setup.restart_apps_us {
             app.restart_delay
-                .get_or_init(|| Duration::from_millis(delay_ms));
+                .get_or_init(|| Duration::from_micros(delay_us));
         }
         if !request.defers_apps {
             ensemble.start_app(&app.request.name)?;
@@ -322,7 +324,7 @@ async fn import_data(
     request: &UpRequest,
     progress: &ProgressSink,
 ) -> Result<Option<(ImportedData, Option<LabError>)>, LabError> {
-    let Some(from) = request.from.clone() else {
+    let Some(from) = request.lab.setup.from.clone() else {
         return Ok(None);
     };
     progress.send(ProgressMessage::Doing(format!(

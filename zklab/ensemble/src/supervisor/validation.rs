@@ -21,14 +21,15 @@ impl UpRequest {
     pub fn validate(&self) -> Result<Vec<String>, LabError> {
         self.check_nodes()?;
         credentials::for_nodes(
-            std::slice::from_ref(&self.settings),
+            std::slice::from_ref(&self.lab.setup.settings),
             credentials::PUBLIC_SUPER_USER,
         )?;
         self.check_network()?;
-        (self.servers()).try_for_each(|server| self.settings.check_tls_support(server))?;
+        (self.servers())
+            .try_for_each(|server| self.lab.setup.settings.check_tls_support(server))?;
 
-        apps::check(&self.apps)?;
-        if self.restart_apps_ms.is_some() && self.apps.is_empty() {
+        apps::check(&self.lab.setup.apps)?;
+        if self.lab.setup.restart_apps_us.is_some() && self.lab.setup.apps.is_empty() {
             return Err(
                 LabError::usage("cannot restart applications: the lab has none")
                     .hint("add them with --app NAME=COMMAND, or in lab.apps"),
@@ -38,7 +39,7 @@ impl UpRequest {
         if let DataLocation::Dir(dir) = &self.data {
             import::reject_server_data_dir(dir)?;
         }
-        if let Some(from) = &self.from {
+        if let Some(from) = &self.lab.setup.from {
             from.find()?;
         }
         self.setting_warnings()
@@ -47,16 +48,19 @@ impl UpRequest {
     /// Returns the warnings about the settings. Fails if a zkd server of the lab would reject one.
     pub(super) fn setting_warnings(&self) -> Result<Vec<String>, LabError> {
         let has_zkd = self.servers().any(ServerKind::has_feed);
-        self.settings.warnings_for(has_zkd, self.tick_ms)
+        self.lab
+            .setup
+            .settings
+            .warnings_for(has_zkd, self.lab.tick_ms())
     }
 
     fn check_nodes(&self) -> Result<(), LabError> {
-        let total = usize::from(self.nodes) + usize::from(self.observers);
-        if self.nodes == 0 || total > usize::from(NodeId::MAX) {
+        let total = usize::from(self.lab.nodes) + usize::from(self.lab.observers);
+        if self.lab.nodes == 0 || total > usize::from(NodeId::MAX) {
             return Err(LabError::usage(format!(
                 "cannot start {} voters and {} observers: a lab has between 1 and {} nodes",
-                self.nodes,
-                self.observers,
+                self.lab.nodes,
+                self.lab.observers,
                 NodeId::MAX
             )));
         }
@@ -71,11 +75,13 @@ impl UpRequest {
     }
 
     fn check_network(&self) -> Result<(), LabError> {
-        let cause = match self.net {
+        let cause = match self.lab.net {
             NetKind::Loopback if self.profile.is_some() => {
                 "link profiles are unavailable on a loopback network"
             }
-            NetKind::Loopback if self.publish.is_some() && !self.relay => {
+            NetKind::Loopback
+                if self.lab.setup.publish.is_some() && !self.lab.setup.forces_relay =>
+            {
                 "--publish needs --relay on a loopback network, which forwards no ports"
             }
             _ => return Ok(()),

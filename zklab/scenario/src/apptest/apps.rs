@@ -48,7 +48,7 @@ pub(crate) fn save_logs_and_record_crashes(
         let Some((end, period)) = first_crash(&app.name, events).filter(|_| !app.restarts) else {
             continue;
         };
-        let mut requests = executor.plan.setup.apps.iter();
+        let mut requests = executor.plan.lab.setup.apps.iter();
         let request = requests.find(|request| request.name == app.name);
         let result = ProgramResult {
             step: format!("{APPLICATION_PREFIX}{}", app.name),
@@ -66,11 +66,11 @@ pub(crate) fn save_logs_and_record_crashes(
 
 /// Starts the applications of a new lab that has first elected the node in `lab.leader`.
 pub(crate) async fn start_deferred(lab: &Lab, plan: &Plan) -> Result<(), LabError> {
-    if plan.setup.leader.is_none() || plan.setup.apps.is_empty() || lab.existing.is_some() {
+    if plan.lab.setup.leader.is_none() || plan.lab.setup.apps.is_empty() || lab.existing.is_some() {
         return Ok(());
     }
     let start = Request::Fault(FaultRequest::Start(StartRequest {
-        nodes: plan.setup.app_names(),
+        nodes: plan.lab.setup.app_names(),
     }));
     lab.call::<serde_json::Value>(start).await.map(drop)
 }
@@ -91,7 +91,7 @@ pub(crate) fn record(
 
 /// Describes the exits of each application that the lab restarts.
 fn restart_notes(plan: &Plan, info: &LabInfo, events: &[LabEvent]) -> Vec<String> {
-    if plan.setup.restart_apps_us.is_some() && !info.apps.iter().any(|app| app.restarts) {
+    if plan.lab.setup.restart_apps_us.is_some() && !info.apps.iter().any(|app| app.restarts) {
         return vec![
             "lab.restart_apps was not applied; start the lab with --restart-apps".to_owned(),
         ];

@@ -90,7 +90,7 @@ impl ScratchDir {
     /// Passes the directory to the applications that a lab runs.
     pub(crate) fn pass_to_apps(&self, request: &mut UpRequest) {
         let dir = shell_join(&[self.0.clone().into()]);
-        for app in &mut request.apps {
+        for app in &mut request.lab.setup.apps {
             app.command = format!("export {SCRATCH_VARIABLE}={dir}; {}", app.command);
         }
     }

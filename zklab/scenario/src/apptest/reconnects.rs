@@ -24,10 +24,16 @@ fn is_needed(case: &Case, options: Option<&TestOptions>) -> bool {
         None => plan.steps.iter().any(may_hit_leader),
     };
     has_faults
-        && (case.subject.is_some() || !plan.setup.apps.is_empty())
+        && (case.subject.is_some() || !plan.lab.setup.apps.is_empty())
         && plan.total_nodes() > 1
         && case.servers.server.has_feed()
-        && plan.setup.settings.config.iter().all(|(key, _)| key != KEY)
+        && plan
+            .lab
+            .setup
+            .settings
+            .config
+            .iter()
+            .all(|(key, _)| key != KEY)
 }
 
 /// Returns true for a fault that is not confined to applications or their requests.
@@ -48,7 +54,7 @@ fn may_hit_leader(step: &PlannedStep) -> bool {
 /// Adds the setting to the request that starts the case's lab, if the case needs it.
 pub(crate) fn configure(case: &Case, options: Option<&TestOptions>, request: &mut UpRequest) {
     if is_needed(case, options) {
-        (request.settings.config).push((KEY.to_owned(), "0".to_owned()));
+        (request.lab.setup.settings.config).push((KEY.to_owned(), "0".to_owned()));
     }
 }
 

@@ -79,7 +79,7 @@ impl ServiceChecks {
     /// application nor an existing lab, the command itself is under test.
     pub(super) fn has_service(&self, executor: &Executor) -> bool {
         let has_other_clients =
-            !executor.plan.setup.apps.is_empty() || executor.lab.existing.is_some();
+            !executor.plan.lab.setup.apps.is_empty() || executor.lab.existing.is_some();
         self.ready.is_some() || self.verify.is_some() && has_other_clients
     }
 
@@ -131,7 +131,7 @@ impl ServiceChecks {
             return;
         }
         // A final step that compares the data trees may have paused the applications.
-        for app in &executor.plan.setup.apps {
+        for app in &executor.plan.lab.setup.apps {
             let action = format!("resume {}", app.name);
             let _ = call_step(&executor.lab, &action, &StepOptions::default()).await;
         }

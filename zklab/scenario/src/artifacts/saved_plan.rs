@@ -17,7 +17,6 @@ use super::RunDir;
 use crate::Scenario;
 use crate::plan::Plan;
 use crate::spec::LabOverrides;
-use crate::spec::lab::is_directory;
 use crate::spec::paths::{SAVED_FILES_DIR, map_server_path};
 use crate::spec::private::{PRIVATE_DIR, PrivateFiles};
 use crate::spec::unpublished;
@@ -35,7 +34,7 @@ impl RunDir {
     /// Fails if a file cannot be read or written.
     pub fn save_plan(&self, plan: &Plan) -> Result<(), LabError> {
         let mut saved = plan.clone();
-        let setup = &mut saved.setup;
+        let setup = &mut saved.lab.setup;
         let versions = setup.version_of.iter_mut().map(|(_, server)| server);
         for server in versions
             .chain(&mut setup.server)
@@ -43,8 +42,8 @@ impl RunDir {
         {
             *server = map_server_path(server, absolute_if_present);
         }
-        if is_directory(&plan.data) {
-            saved.data = absolute(&plan.data);
+        if plan.lab.has_data_directory() {
+            saved.lab.data = absolute(&plan.lab.data);
         }
 
         if let Some(from) = &mut setup.from {
@@ -64,6 +63,7 @@ impl RunDir {
         }
 
         if let Some(profile) = saved
+            .lab
             .profile
             .as_mut()
             .filter(|name| !LinkProfile::is_built_in(name))

@@ -15,12 +15,12 @@ use zklab_ensemble::account::Account;
 use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::fault::syntax::split_step;
 use zklab_ensemble::node::Settings;
+use zklab_ensemble::supervisor::description::LabSetup;
 
 use super::availability::Availability;
 use super::facts::{self, RunFacts};
 use super::record::RunRecord;
 use crate::spec::expect::{LimitNumbers, LimitUnit};
-use crate::spec::setup::LabSetup;
 
 /// What a run directory contains, depending on the release that wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ const VALUE: &str = "4";
 
 /// Returns true if a step fills a disk of the case's own lab, and the user has not chosen a value.
 fn is_needed(case: &Case) -> bool {
-    let settings = &case.plan.setup.settings;
+    let settings = &case.plan.lab.setup.settings;
     let keys = settings.config.iter().map(|(key, _)| key);
     let variables = settings.env.iter().map(|(_, value)| value);
     let is_chosen = keys
@@ -36,6 +36,8 @@ fn has_scripted_full_disk(plan: &Plan) -> bool {
 pub(crate) fn configure(case: &Case, request: &mut UpRequest) {
     if is_needed(case) {
         request
+            .lab
+            .setup
             .settings
             .config
             .push((KEY.to_owned(), VALUE.to_owned()));

@@ -90,7 +90,7 @@ impl Executor {
         let allowed = self.allowed();
         let detection_us = detections_us
             .max()
-            .unwrap_or(allowed.leader_timeout_us + self.plan.tick_us);
+            .unwrap_or(allowed.leader_timeout_us + self.plan.lab.tick_us);
         let limit_us = self.limits.write_pause_max_us();
         let beyond_limit_us = limit_us.map_or(0, |us| us.saturating_add(detection_us));
 
@@ -129,7 +129,7 @@ impl Executor {
         let is_on_servers = |fault: &FaultDetails| {
             let is_of_app = |link: &String| {
                 link.split('>')
-                    .any(|end| self.plan.setup.apps.iter().any(|app| app.name == end))
+                    .any(|end| self.plan.lab.setup.apps.iter().any(|app| app.name == end))
             };
             let has_only_app_links = !fault.links.is_empty() && fault.links.iter().all(is_of_app);
             fault.what != FaultKind::Client && !fault.nodes.is_empty() && !has_only_app_links

@@ -32,7 +32,7 @@ impl Executor {
             return;
         }
 
-        let target = self.plan.setup.upgrade_to.as_deref();
+        let target = self.plan.lab.setup.upgrade_to.as_deref();
         let note = match (self.lab.status().await, target) {
             (Ok(status), None | Some("zkd")) if has_succeeded => {
                 format!("upgraded to {}", status.server)

@@ -14,11 +14,14 @@ use crate::spec::Scenario;
 /// - `kill APP [PATTERN]` or `start APP`
 /// - `save`
 fn saved(script: &str) -> (String, Vec<String>) {
-    let mut up = UpRequest::new("a".to_owned(), 3, ServerKind::Zkd("zkd".into()));
+    let mut lab = lab::LabModel::new(3, 2_000_000).into_description();
+    lab.net = zklab_net::links::NetKind::Loopback;
+    lab.data = "tmpfs".to_owned();
+    let mut up = UpRequest::new("a".to_owned(), lab, ServerKind::Zkd("zkd".into()));
     let app = |name| {
         serde_json::from_value(json!({ "name": name, "command": "true", "dir": "/" })).unwrap()
     };
-    up.apps = vec![app("a"), app("b")];
+    up.lab.setup.apps = vec![app("a"), app("b")];
     let options = StepOptions {
         apps: vec!["a".to_owned(), "b".to_owned()],
         ..StepOptions::default()

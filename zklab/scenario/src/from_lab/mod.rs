@@ -20,15 +20,15 @@ use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::fault::step::{self, ParsedStep, StepOptions};
 use zklab_ensemble::node::Settings;
 use zklab_ensemble::supervisor::command_log::{AppPresence, CommandsReport, LoggedAction};
+use zklab_ensemble::supervisor::description::LabDescription;
 use zklab_ensemble::supervisor::lab_dir::DataLocation;
 use zklab_ensemble::supervisor::protocol::UpRequest;
 
 use self::outcomes::LabOutcomes;
 use self::targets::TargetWriter;
-use crate::spec::LEADER_GAP_KEY;
 use crate::spec::action::WrittenAction;
-use crate::spec::lab::LabDescription;
-use crate::spec::setup::{LabSetup, quoted};
+use crate::spec::toml_text::quoted;
+use crate::spec::{LEADER_GAP_KEY, lab};
 
 /// Longest time for which a scenario waits after the lab's last change of state.
 const IDLE_MAX_US: u64 = 3_000_000;
@@ -90,7 +90,7 @@ pub fn record(
             "name = {}",
             quoted(&format!("recorded in lab {}", report.up.name))
         ),
-        describe_lab(report).to_toml(),
+        lab::to_toml(&describe_lab(report)),
         comment("This workload replaces the lab's clients, such as `zklab cli` and `zklab load`."),
         "load = { clients = 4, rate = 400 }".to_owned(),
     ]);
@@ -121,44 +121,33 @@ fn comment(text: &str) -> String {
 /// Returns the description of a running lab, without what a second lab cannot share with it.
 fn describe_lab(report: &CommandsReport) -> LabDescription {
     let up = &report.up;
+    let mut lab = up.lab.clone();
+    lab.data = match up.data {
+        DataLocation::Tmpfs => "auto".to_owned(),
+        DataLocation::Disk | DataLocation::Dir(_) => "disk".to_owned(),
+    };
+    lab.profile = up.profile.as_ref().map(|profile| profile.name.clone());
+    lab.setup.publish = None;
+    lab.setup.leader = None;
+    lab.setup.settings = settings_of(report);
+
+    // The command that is printed with the scenario has `--server`.
+    lab.setup.server = None;
     let versions = up.version_of.iter();
-    let versions = versions.map(|(node, server)| (*node, server_argument(server)));
-    LabDescription {
-        nodes: up.nodes,
-        observers: up.observers,
-        tick_us: up.tick_ms.saturating_mul(1000),
-        net: up.net,
-        data: match up.data {
-            DataLocation::Tmpfs => "auto".to_owned(),
-            DataLocation::Disk | DataLocation::Dir(_) => "disk".to_owned(),
-        },
-        profile: up.profile.as_ref().map(|profile| profile.name.clone()),
-        setup: LabSetup {
-            // The command that is printed with the scenario has `--server`.
-            server: None,
-            version_of: versions.collect(),
-            settings: settings_of(report),
-            apps: up.apps.clone(),
-            restart_apps_us: up.restart_apps_ms.map(|ms| ms.saturating_mul(1000)),
-            forces_relay: up.relay,
-            leader: None,
-            from: up.from.clone(),
-            upgrade_to: up.upgrade_to.as_ref().map(server_argument),
-            import_notes: Vec::new(),
-            publish: None,
-            no_wire: up.no_wire,
-            disks: up.disks,
-        },
-    }
+    lab.setup.version_of = versions
+        .map(|(node, server)| (*node, server_argument(server)))
+        .collect();
+    lab.setup.upgrade_to = up.upgrade_to.as_ref().map(server_argument);
+    lab
 }
 
 /// Returns the lab's settings, including a default that a run with applications would change.
 fn settings_of(report: &CommandsReport) -> Settings {
     let up = &report.up;
-    let mut settings = up.settings.clone();
+    let mut settings = up.lab.setup.settings.clone();
     let is_set = settings.config.iter().any(|(key, _)| key == LEADER_GAP_KEY);
     if !is_set
-        && !up.apps.is_empty()
+        && !up.lab.setup.apps.is_empty()
         && up.server.has_feed()
         && let Some(config) = &report.initial_config
     {
@@ -178,7 +167,9 @@ fn omitted_options(up: &UpRequest) -> Vec<String> {
             DataLocation::Dir(dir) => Some(format!("--data {}, {IS_TAKEN}", dir.display())),
             DataLocation::Tmpfs | DataLocation::Disk => None,
         },
-        up.publish
+        up.lab
+            .setup
+            .publish
             .map(|port| format!("--publish {port}, {IS_TAKEN}")),
         (up.one_by_one).then(|| "--one-by-one, which a scenario cannot set".to_owned()),
     ];
@@ -236,7 +227,14 @@ impl<'a> StepWriter<'a> {
             LabEventKind::FaultOff(fault) => Some((fault.id.as_str(), event.t_us)),
             _ => None,
         });
-        let apps = report.up.apps.iter().map(|app| app.name.clone()).collect();
+        let apps = report
+            .up
+            .lab
+            .setup
+            .apps
+            .iter()
+            .map(|app| app.name.clone())
+            .collect();
         Self {
             events,
             presence,
@@ -659,7 +657,10 @@ mod tests {
             }));
             leader = ids('^').next().map_or(leader, |name| name.parse().unwrap());
         }
-        let up = UpRequest::new("a".to_owned(), 5, ServerKind::Zkd("zkd".into()));
+        let mut lab = lab::LabModel::new(5, 2_000_000).into_description();
+        lab.net = zklab_net::links::NetKind::Loopback;
+        lab.data = "tmpfs".to_owned();
+        let up = UpRequest::new("a".to_owned(), lab, ServerKind::Zkd("zkd".into()));
         let now_us = script.last().unwrap().0 * 1_000_000;
         let result = record(
             &CommandsReport {

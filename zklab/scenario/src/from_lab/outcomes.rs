@@ -9,7 +9,7 @@ use zklab_ensemble::observe::ownership::is_selected;
 use zklab_ensemble::supervisor::command_log::CommandsReport;
 
 use super::paths::{self, OwnerTimeline};
-use crate::spec::setup::quoted;
+use crate::spec::toml_text::quoted;
 use crate::verdict::exits::is_crash;
 
 /// The elections and takeovers of a lab. Times are in microseconds since its start.
@@ -86,7 +86,7 @@ impl LabOutcomes {
                 .map(|takeover| takeover.observed_us)
                 .max()
                 .unwrap_or(0);
-            let limit_us = 2 * (longest_us + report.up.tick_ms * 1000);
+            let limit_us = 2 * (longest_us + report.up.lab.tick_ms() * 1000);
             self.takeover_limits_us
                 .insert(path.clone(), limit_us.next_multiple_of(1_000_000));
         }

@@ -35,7 +35,7 @@ pub(super) fn choose(
 ) -> BTreeMap<String, OwnerTimeline> {
     let changes = changes_by_path(events);
     let named = BTreeSet::from_iter(report.actions.iter().filter_map(named_pattern));
-    if named.is_empty() && report.up.apps.len() > 1 {
+    if named.is_empty() && report.up.lab.setup.apps.len() > 1 {
         let Some((path, owners)) = only_leader_path(&changes) else {
             return BTreeMap::new();
         };

@@ -73,7 +73,13 @@ impl<'a> TargetWriter<'a> {
     }
 
     fn is_app(&self, name: &str) -> bool {
-        self.report.up.apps.iter().any(|app| app.name == name)
+        self.report
+            .up
+            .lab
+            .setup
+            .apps
+            .iter()
+            .any(|app| app.name == name)
     }
 
     /// Returns what replaces one name or role, or `None` if it selects the right nodes in any run.

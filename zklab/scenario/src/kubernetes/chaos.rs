@@ -38,7 +38,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 impl ClusterLab {
     /// Applies the plan's link profile, if it has one.
     pub(super) async fn apply_profile(&self) -> Result<(), LabError> {
-        if self.plan.profile.is_none() {
+        if self.plan.lab.profile.is_none() {
             return Ok(());
         }
         let experiments = self.experiments(None)?;

@@ -172,7 +172,7 @@ impl ClusterLab {
         let delay = Unit::Time.render(delay_us / 1000 * 1000);
 
         if follows_event
-            && delay_us > self.plan.tick_us
+            && delay_us > self.plan.lab.tick_us
             && !step.optional
             && effect == ObservedEffect::Certain
         {

@@ -376,7 +376,7 @@ impl ClusterLab {
 
         self.update(|state| {
             let is_chaos = |fault: &Fault| !fault.what.ends_processes();
-            if self.plan.profile.is_some() || state.faults.iter().any(is_chaos) {
+            if self.plan.lab.profile.is_some() || state.faults.iter().any(is_chaos) {
                 let difference = "Chaos Mesh faults may not apply to a pod that was replaced";
                 state.note_difference(difference.to_owned());
             }

@@ -124,7 +124,7 @@ impl ClusterTarget {
             format!("--kubernetes={}", self.name()),
             format!("--context={}", self.kubectl.context),
             format!("--job-image={}", self.job_image),
-            format!("--tick={}", Unit::Time.render(plan.tick_us)),
+            format!("--tick={}", Unit::Time.render(plan.lab.tick_us)),
             format!("--client-port={}", self.client_port),
         ];
         let options = shell_join(&options.map(Into::into));
@@ -182,7 +182,7 @@ async fn execute_plan(
     if let Some(note) = lab.target.size_note(&case.plan) {
         lab.update(|state| state.note_difference(note));
     }
-    if case.plan.setup.needs_new_servers() {
+    if case.plan.lab.setup.needs_new_servers() {
         let note = "the scenario's server settings were not applied";
         lab.update(|state| state.note_difference(note.to_owned()));
     }

@@ -82,13 +82,13 @@ impl ClusterTarget {
     /// # Errors
     /// Fails if a step does not accept its new duration.
     pub fn adapt_plan(&self, plan: &mut Plan) -> Result<(), LabError> {
-        let lab_tick_us = u128::from(plan.tick_us);
+        let lab_tick_us = u128::from(plan.lab.tick_us);
         let tick_us = self.layout.tick.as_micros();
         let scale = |us: &mut u64| {
             *us = u64::try_from(u128::from(*us) * tick_us / lab_tick_us).unwrap_or(u64::MAX);
         };
 
-        scale(&mut plan.tick_us);
+        scale(&mut plan.lab.tick_us);
         scale(&mut plan.duration_us);
         scale(&mut plan.session_timeout_us);
 
@@ -137,7 +137,7 @@ impl ClusterTarget {
     /// # Errors
     /// Fails with the first step that the cluster cannot perform, and the reason.
     pub fn check_support(&self, plan: &Plan) -> Result<(), LabError> {
-        if !plan.setup.apps.is_empty() {
+        if !plan.lab.setup.apps.is_empty() {
             return Err(unsupported("a scenario's applications run only in a lab"));
         }
         let expect = [Some(&plan.expect), plan.expect.apache.as_deref()];
@@ -146,16 +146,16 @@ impl ClusterTarget {
                 return Err(unsupported(format!("{} works only in a lab", limit.key)));
             }
         }
-        if plan.setup.from.is_some() {
+        if plan.lab.setup.from.is_some() {
             return Err(unsupported("lab.from works only in a lab"));
         }
-        if plan.canaries.is_some() || plan.setup.leader.is_some() {
+        if plan.canaries.is_some() || plan.lab.setup.leader.is_some() {
             return Err(unsupported("canaries and lab.leader work only in a lab"));
         }
 
         let status = assumed_status(self);
         let about = |what: String| move |error: LabError| unsupported(format!("{what}: {error}"));
-        if let Some(profile) = &plan.profile {
+        if let Some(profile) = &plan.lab.profile {
             let translation = self.translate(plan, &status, 0, None);
             translation.map_err(about(format!("profile {profile:?}")))?;
         }
@@ -343,7 +343,8 @@ impl ClusterTarget {
         let mut lines = vec![format!("{label}: {clients} clients, {rate} operations/s")];
         lines.extend(self.size_note(plan).map(|note| format!("  note: {note}")));
         lines.extend(
-            plan.profile
+            plan.lab
+                .profile
                 .iter()
                 .map(|name| format!("  link profile {name}")),
         );

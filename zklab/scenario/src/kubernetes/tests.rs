@@ -164,7 +164,7 @@ fn times_and_time_limits_are_scaled_by_the_tick() {
     let text = "step = [{ do = 'kill leader', at = '100ms', restart_after = '200ms' }]\n\
                 expect = { no_writes_max = '2s', p99_max = '5ms', apache = { converge_within = '3s' } }";
     let plan = plan(&target(), text);
-    assert_eq!((plan.nodes, plan.tick_us), (3, 2_000_000));
+    assert_eq!((plan.lab.nodes, plan.lab.tick_us), (3, 2_000_000));
     assert_eq!(plan.steps[0].at_us, Some(1_000_000));
     assert_eq!(plan.steps[0].text(), "kill leader restart-after 2s".into());
     let expect = plan.expect.for_server(true);

@@ -115,7 +115,7 @@ impl ExistingLab {
         let lab = &mut scenario.lab;
         lab.nodes = AmountDistribution::fixed(u64::from(last.saturating_sub(self.observers)));
         lab.observers = AmountDistribution::fixed(u64::from(self.observers));
-        lab.net = self.net.to_string();
+        lab.net = self.net;
         lab.profile.clear();
     }
 
@@ -163,7 +163,7 @@ impl ExistingLab {
     /// Fails with the first unsupported step, and a hint on how to start a suitable lab.
     pub fn check_support(&self, plan: &Plan) -> Result<(), LabError> {
         let is_known = |name: &str| self.apps_and_was_running.iter().any(|(app, _)| app == name);
-        if let Some(app) = plan.setup.apps.iter().find(|app| !is_known(&app.name)) {
+        if let Some(app) = plan.lab.setup.apps.iter().find(|app| !is_known(&app.name)) {
             let file = &plan.file;
             let lab = &self.name;
             let app = &app.name;

@@ -1,6 +1,6 @@
 //! Converts the description of a lab to the request that starts it. Every command does that here.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use zklab_base::error::LabError;
@@ -8,108 +8,59 @@ use zklab_base::id::NodeId;
 use zklab_ensemble::fault::LinkProfile;
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::node::{ServerKind, Settings};
-use zklab_ensemble::supervisor::import::ImportSource;
-use zklab_ensemble::supervisor::lab_dir::DataLocation;
+use zklab_ensemble::supervisor::description::LabDescription;
 use zklab_ensemble::supervisor::protocol::UpRequest;
 
 use crate::plan::Plan;
 use crate::runner::{Case, ServerSelection, relay};
 use crate::spec::condition::WhenCondition;
-use crate::spec::lab::LabDescription;
 use crate::spec::private;
-use crate::spec::setup::LabSetup;
 
 /// Startup timeout of a case with only zkd servers, generous enough for a busy host.
 const ZKD_STARTUP_TIMEOUT_MS: u64 = 30_000;
 /// Startup timeout of a case with Apache ZooKeeper servers.
 const APACHE_STARTUP_TIMEOUT_MS: u64 = 120_000;
 
-impl LabDescription {
-    /// Returns the request that starts this lab under a name. `servers` are the located programs of
-    /// its `server` and `version_of`.
-    ///
-    /// # Errors
-    /// Fails if the link profile, a saved secret or the server of an upgrade is not found.
-    pub fn request(&self, name: String, servers: &ServerSelection) -> Result<UpRequest, LabError> {
-        let Self {
-            nodes,
-            observers,
-            tick_us,
-            net,
-            data,
-            profile,
-            setup,
-        } = self.clone();
-        let LabSetup {
-            // `servers` replaces these.
-            server: _,
-            version_of: _,
-            // The runner elects it in the started lab.
-            leader: _,
-            // The validation of the plan reports them.
-            import_notes: _,
-            upgrade_to,
-            mut settings,
-            apps,
-            restart_apps_us,
-            forces_relay,
-            from,
-            publish,
-            no_wire,
-            disks,
-        } = setup;
-        let profile = profile.as_deref().map(LinkProfile::open).transpose()?;
-        let upgrade_to = upgrade_to.map(|word| ServerKind::find(Some(&word)));
-        private::resolve(&mut settings)?;
-        for app in &apps {
-            private::check_command(&app.command)?;
-        }
-        if let Some(from) = &from {
-            private::check_is_present(&from.dir.to_string_lossy())?;
-        }
+/// Returns the request that starts a lab under a name. `servers` are the located programs of the
+/// lab's `server` and `version_of`.
+///
+/// # Errors
+/// Fails if the link profile, a saved secret or the server of an upgrade is not found.
+pub fn up_request(
+    name: String,
+    mut lab: LabDescription,
+    servers: &ServerSelection,
+) -> Result<UpRequest, LabError> {
+    let profile = lab.profile.as_deref().map(LinkProfile::open).transpose()?;
 
-        let mut request = UpRequest {
-            observers,
-            version_of: servers.of_single_nodes(nodes.saturating_add(observers)),
-            upgrade_to: upgrade_to.transpose()?,
-            tick_ms: (tick_us / 1000).max(1),
-            net,
-            data: Self::data_location(&data),
-            profile: profile.map(Box::new),
-            settings,
-            apps,
-            restart_apps_ms: restart_apps_us.map(|us| us.div_ceil(1000)),
-            relay: forces_relay,
-            from: from.map(|from| ImportSource {
-                dir: absolute(from.dir),
-                logs: from.logs.map(absolute),
-            }),
-            publish,
-            no_wire,
-            disks,
-            ..UpRequest::new(name, nodes, servers.server.clone())
-        };
-        if !request.apps.is_empty() {
-            request.allow_long_sessions();
-        }
-        Ok(request)
+    let setup = &mut lab.setup;
+    private::resolve(&mut setup.settings)?;
+    for app in &setup.apps {
+        private::check_command(&app.command)?;
+    }
+    if let Some(from) = &mut setup.from {
+        private::check_is_present(&from.dir.to_string_lossy())?;
+        from.dir = absolute(&from.dir);
+        from.logs = from.logs.as_deref().map(absolute);
     }
 
-    /// Returns the location that a value of `data` names.
-    #[must_use]
-    pub fn data_location(data: &str) -> DataLocation {
-        match data {
-            "auto" => DataLocation::with_enough_space(),
-            "tmpfs" => DataLocation::Tmpfs,
-            "disk" => DataLocation::Disk,
-            dir => DataLocation::Dir(absolute(dir.into())),
-        }
+    let upgrade_to = setup.upgrade_to.as_deref();
+    let upgrade_to = upgrade_to.map(|word| ServerKind::find(Some(word)));
+    let mut request = UpRequest {
+        version_of: servers.of_single_nodes(lab.total_nodes()),
+        upgrade_to: upgrade_to.transpose()?,
+        profile: profile.map(Box::new),
+        ..UpRequest::new(name, lab, servers.server.clone())
+    };
+    if !request.lab.setup.apps.is_empty() {
+        request.allow_long_sessions();
     }
+    Ok(request)
 }
 
 /// Makes a path absolute, because the supervisor has a different working directory.
-fn absolute(path: PathBuf) -> PathBuf {
-    std::path::absolute(&path).unwrap_or(path)
+fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
 impl Plan {
@@ -123,13 +74,14 @@ impl Plan {
 
     fn validate_request(&self, request: &UpRequest) -> Result<Vec<String>, LabError> {
         if let Some(leader) = self
+            .lab
             .setup
             .leader
-            .filter(|leader| *leader > NodeId(self.nodes))
+            .filter(|leader| *leader > NodeId(self.lab.nodes))
         {
             let cause = format!(
                 "lab.leader is {leader}, but the voters are n1 to n{}",
-                self.nodes
+                self.lab.nodes
             );
             return Err(LabError::usage(cause).hint("raise --nodes"));
         }
@@ -138,20 +90,20 @@ impl Plan {
 
         if let Some(id) = self.step_needing_messages() {
             let cause = format!("step {id:?} needs the messages between the servers");
-            if self.setup.no_wire {
+            if self.lab.setup.no_wire {
                 return Err(LabError::usage(cause).hint("remove --no-wire"));
             }
-            if self.setup.settings.has_quorum_tls() {
+            if self.lab.setup.settings.has_quorum_tls() {
                 let error = LabError::usage(format!("{cause}, but sslQuorum encrypts them"));
                 return Err(error.hint("add --set sslQuorum=false"));
             }
         }
-        Ok([self.setup.import_notes.clone(), request.validate()?].concat())
+        Ok([self.lab.setup.import_notes.clone(), request.validate()?].concat())
     }
 
     /// Returns the settings of the lab, and those that its steps add, with their real values.
     pub(crate) fn all_settings(&self) -> Settings {
-        let mut all = self.setup.settings.clone();
+        let mut all = self.lab.setup.settings.clone();
         // The lab does not start with a value that is missing.
         let _ = private::resolve(&mut all);
 
@@ -176,11 +128,11 @@ impl Plan {
 
     /// Returns the request for the plan's lab, with the features that its steps need.
     fn lab_request(&self, name: String, servers: &ServerSelection) -> Result<UpRequest, LabError> {
-        let mut request = self.lab().request(name, servers)?;
+        let mut request = up_request(name, self.lab.clone(), servers)?;
         request.seed = self.seed.0;
-        request.disks = request.disks.max(self.intercept_mode());
+        request.lab.setup.disks = self.lab.setup.disks.max(self.intercept_mode());
         request.clocks = self.first_step_skewing_clock().is_some();
-        request.relay = relay::is_needed(self);
+        request.lab.setup.forces_relay = relay::is_needed(self);
         // The canaries provide the timing, and polling would load the servers that they measure.
         request.polls_slowly = self.canaries.is_some();
 
@@ -207,7 +159,7 @@ impl Case {
         let name = format!("run-{}-{}-{number}", self.plan.seed, std::process::id());
 
         let mut request = self.plan.lab_request(name, &self.servers)?;
-        request.net = self.net;
+        request.lab.net = self.net;
         request.asked_us = start_us;
         request.lease = true;
         request.timeout_ms = if self.servers.has_apache() {

@@ -7,8 +7,7 @@ use std::path::PathBuf;
 use zklab_base::error::LabError;
 use zklab_base::id::NodeId;
 use zklab_ensemble::node::ServerKind;
-
-use crate::spec::setup::LabSetup;
+use zklab_ensemble::supervisor::description::LabSetup;
 
 /// The server programs that the nodes of a case run.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,6 +19,7 @@ use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::fault::step::{ParsedStep, StepOptions};
 use zklab_ensemble::load::ClientKind;
 use zklab_ensemble::load::canaries::CanaryConfig;
+use zklab_ensemble::supervisor::description::LabDescription;
 use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_net::links::NetKind;
 use zklab_net::links::link::LinkFaults;
@@ -27,8 +28,6 @@ pub use self::step::{PlannedStep, StepTrigger};
 use crate::spec::action::Action;
 use crate::spec::condition::AfterTrigger;
 use crate::spec::expect::{EnabledChecks, Expectations};
-use crate::spec::lab::LabDescription;
-use crate::spec::setup::LabSetup;
 use crate::spec::{FinalCondition, FinalHeal, Scenario, UnresolvedStep, private};
 
 /// A scenario with all random choices resolved.
@@ -44,20 +43,8 @@ pub struct Plan {
     pub seed: HexSeed,
     /// Minimum duration of the run, in microseconds.
     pub duration_us: u64,
-    /// Number of voters.
-    pub nodes: u8,
-    /// Number of observers.
-    pub observers: u8,
-    /// `tickTime` in microseconds.
-    pub tick_us: u64,
-    /// The kind of network, or `auto`.
-    pub net: String,
-    /// Location of the data: `auto`, `tmpfs`, `disk` or a directory.
-    pub data: String,
-    /// Name or path of the link profile.
-    pub profile: Option<String>,
-    /// The options of the lab that the seed does not choose.
-    pub setup: LabSetup,
+    /// The lab to create.
+    pub lab: LabDescription,
     /// Number of workload clients.
     pub clients: u32,
     /// The client implementation that the workload uses.
@@ -84,13 +71,21 @@ pub struct Plan {
     pub check: EnabledChecks,
 }
 
+impl std::ops::Deref for Plan {
+    type Target = LabDescription;
+
+    fn deref(&self) -> &LabDescription {
+        &self.lab
+    }
+}
+
 impl Plan {
     /// Returns the plan as it may be printed, which cannot run if it had secrets.
     #[must_use]
     pub fn without_secrets(&self) -> Self {
         let mut plan = self.clone();
-        private::conceal(&mut plan.setup.settings).expect("a hidden value has no blank");
-        for app in &mut plan.setup.apps {
+        private::conceal(&mut plan.lab.setup.settings).expect("a hidden value has no blank");
+        for app in &mut plan.lab.setup.apps {
             app.command = private::shown_command(app);
         }
         for step in &mut plan.steps {
@@ -110,23 +105,25 @@ impl Plan {
         let to_u32 = |amount: u64| u32::try_from(amount).unwrap_or(u32::MAX);
 
         let nodes = to_u8(scenario.lab.nodes.draw(&mut lab));
+        let duration_us = scenario.duration.draw_time(&mut lab);
+        let profiles = &scenario.lab.profile;
+        let description = LabDescription {
+            nodes,
+            observers: to_u8(scenario.lab.observers.draw(&mut lab)),
+            tick_us: scenario.lab.tick.draw_time(&mut lab),
+            net: scenario.lab.net,
+            data: lab.pick(&scenario.lab.data).clone(),
+            profile: (!profiles.is_empty()).then(|| lab.pick(profiles).clone()),
+            setup: scenario.lab.setup.clone(),
+        };
+
         let mut plan = Self {
             name: scenario.name.clone(),
             stem: scenario.stem.clone(),
             file: scenario.file.clone(),
             seed,
-            duration_us: scenario.duration.draw_time(&mut lab),
-            nodes,
-            observers: to_u8(scenario.lab.observers.draw(&mut lab)),
-            tick_us: scenario.lab.tick.draw_time(&mut lab),
-            net: scenario.lab.net.clone(),
-            data: lab.pick(&scenario.lab.data).clone(),
-            profile: if scenario.lab.profile.is_empty() {
-                None
-            } else {
-                Some(lab.pick(&scenario.lab.profile).clone())
-            },
-            setup: scenario.lab.setup.clone(),
+            duration_us,
+            lab: description,
             clients: to_u32(scenario.load.clients.draw(&mut load)),
             rate: to_u32(scenario.load.rate.draw(&mut load)),
             via: if let [only] = scenario.load.via[..] {
@@ -186,24 +183,10 @@ impl Plan {
             .try_for_each(|step| step.check_targets(last_node))
     }
 
-    /// Returns the description of the plan's lab.
-    #[must_use]
-    pub fn lab(&self) -> LabDescription {
-        LabDescription {
-            nodes: self.nodes,
-            observers: self.observers,
-            tick_us: self.tick_us,
-            net: self.net.parse().unwrap_or(NetKind::Auto),
-            data: self.data.clone(),
-            profile: self.profile.clone(),
-            setup: self.setup.clone(),
-        }
-    }
-
     /// Returns the number of voters and observers.
     #[must_use]
     pub fn total_nodes(&self) -> u8 {
-        self.nodes.saturating_add(self.observers)
+        self.lab.total_nodes()
     }
 
     /// Returns the highest node id that can occur, including nodes that steps add.
@@ -476,7 +459,10 @@ final = { heal = "random core quorum", then = ["core serves within 2s", "heal al
                 .collect();
             for (at, _) in &windows {
                 let open = windows.iter().filter(|(from, to)| from <= at && at < to);
-                assert!(open.count() <= usize::from((plan.nodes - 1) / 2), "{seed}");
+                assert!(
+                    open.count() <= usize::from((plan.lab.nodes - 1) / 2),
+                    "{seed}"
+                );
             }
         }
     }

@@ -21,7 +21,7 @@ pub(crate) fn draw(
     prng: &mut Prng,
 ) -> Result<Vec<PlannedStep>, LabError> {
     let mut steps = Vec::new();
-    let minority = usize::from(plan.nodes.saturating_sub(1) / 2);
+    let minority = usize::from(plan.lab.nodes.saturating_sub(1) / 2);
     // The end time of each process fault.
     let mut down: Vec<u64> = Vec::new();
     let mut at = scenario.pace.draw_time(prng);
@@ -119,7 +119,7 @@ fn draw_target(model: &RandomFaultSpec, plan: &Plan, prng: &mut Prng) -> String 
         return expand_numbers(prng.pick(&model.on).as_str());
     }
     let node = |prng: &mut Prng| format!("n{}", prng.between(1, u64::from(plan.total_nodes())));
-    let voter = format!("n{}", prng.between(1, u64::from(plan.nodes)));
+    let voter = format!("n{}", prng.between(1, u64::from(plan.lab.nodes)));
     match (model.kind.as_str(), prng.below(3)) {
         ("link", 0) => "all".to_owned(),
         ("link", 1) => node(prng),

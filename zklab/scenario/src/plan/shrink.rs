@@ -120,18 +120,18 @@ fn without_steps(plan: &Plan, range: std::ops::Range<usize>) -> Plan {
 
 /// Tries the plan without observers and with fewer voters.
 fn shrink_nodes(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> Option<()> {
-    if shrunk.plan.observers > 0 {
+    if shrunk.plan.lab.observers > 0 {
         let mut smaller = shrunk.plan.clone();
-        smaller.observers = 0;
+        smaller.lab.observers = 0;
         drop_versions_of_removed_nodes(&mut smaller);
         attempt(shrunk, smaller)?;
     }
     for count in [1, 3, 5, 7, 9] {
-        if count >= shrunk.plan.nodes {
+        if count >= shrunk.plan.lab.nodes {
             break;
         }
         let mut smaller = shrunk.plan.clone();
-        smaller.nodes = count;
+        smaller.lab.nodes = count;
         drop_versions_of_removed_nodes(&mut smaller);
         if let FinalHeal::Core(_) = smaller.heal {
             let core = 1..=count / 2 + 1;
@@ -146,7 +146,10 @@ fn shrink_nodes(shrunk: &mut ShrinkResult, attempt: &mut TryCandidateFn<'_>) -> 
 
 fn drop_versions_of_removed_nodes(plan: &mut Plan) {
     let total = plan.total_nodes();
-    plan.setup.version_of.retain(|(node, _)| node.0 <= total);
+    plan.lab
+        .setup
+        .version_of
+        .retain(|(node, _)| node.0 <= total);
 }
 
 /// Halves the duration, the number of clients and the rate for as long as the plan still fails.
@@ -222,7 +225,7 @@ step = [
             found.plan.steps[1].after,
             Some(StepTrigger::Step("c".to_owned(), 0))
         );
-        assert_eq!((found.plan.nodes, found.plan.observers), (3, 0));
+        assert_eq!((found.plan.lab.nodes, found.plan.lab.observers), (3, 0));
         assert_eq!((found.plan.clients, found.plan.rate), (1, 10));
         assert_eq!(found.plan.duration_us, 0);
         // The shrunk plan is a valid scenario.

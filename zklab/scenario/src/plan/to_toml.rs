@@ -9,8 +9,8 @@ use crate::spec::condition::WhenCondition;
 use crate::spec::expect::{EnabledChecks, Expectations};
 use crate::spec::limit_table::LIMITS;
 use crate::spec::limits::ScenarioLimits;
-use crate::spec::setup::quoted;
-use crate::spec::{FinalCondition, FinalHeal, canaries, checks};
+use crate::spec::toml_text::quoted;
+use crate::spec::{FinalCondition, FinalHeal, canaries, checks, lab};
 
 /// Start of a rendered file, whose last line is its `check` table.
 pub(crate) const HEADER: &str = "# Resolved with seed";
@@ -35,7 +35,7 @@ pub(crate) fn render_plan(plan: &Plan) -> String {
     line(format!("name = {}", quoted(&plan.name)));
     line(format!("duration = {}", time(plan.duration_us)));
 
-    line(plan.lab().to_toml());
+    line(lab::to_toml(&plan.lab));
     line(format!(
         "load = {{ clients = {}, via = {}, rate = {}, mix = {}, session_timeout = {}{} }}",
         plan.clients,

@@ -113,9 +113,9 @@ impl Case {
     /// Saves the plan in the run directory, with the server that the case runs.
     pub(crate) fn save_plan(&self, run_dir: &RunDir) -> Result<(), LabError> {
         let mut plan = self.plan.clone();
-        plan.setup.server = Some(self.servers.word.clone()).filter(|word| word != "zkd");
+        plan.lab.setup.server = Some(self.servers.word.clone()).filter(|word| word != "zkd");
         if self.on.is_some() {
-            plan.setup.from = None;
+            plan.lab.setup.from = None;
         }
         run_dir.save_plan(&plan)
     }
@@ -132,7 +132,7 @@ impl Case {
             return format!("zklab replay {}", shell_path(&self.folder));
         };
 
-        let is_default = self.servers.word == "zkd" && plan.setup.server.is_none();
+        let is_default = self.servers.word == "zkd" && plan.lab.setup.server.is_none();
         let server = if is_default || self.on.is_some() {
             String::new()
         } else {
@@ -213,7 +213,7 @@ fn run_within(
     reconnects::configure(case, options, &mut request);
     full_disks::configure(case, &mut request);
     // The elections for `lab.leader` must not disturb the applications.
-    request.defers_apps = case.plan.setup.leader.is_some();
+    request.defers_apps = case.plan.lab.setup.leader.is_some();
     request.compares_import = true;
     round.apply(&mut record, &mut request);
 
@@ -300,8 +300,8 @@ pub(crate) fn initial_record(case: &Case, start_us: u64) -> RunRecord {
             .map(|(node, word, _)| (*node, word.clone()))
             .collect(),
         net: case.net.to_string(),
-        nodes: plan.nodes,
-        observers: plan.observers,
+        nodes: plan.lab.nodes,
+        observers: plan.lab.observers,
         verdict: Verdict::Pass,
         host_stall_limit_ms: ms(case.stall_limit_us),
         repro,
@@ -485,7 +485,7 @@ async fn execute(
     run_dir: &RunDir,
 ) -> Result<Arc<Executor>, (Arc<Executor>, LabError)> {
     let preparing = case.progress.begin("starting the workload");
-    let election = initial_leader::elect(&lab, case.plan.setup.leader);
+    let election = initial_leader::elect(&lab, case.plan.lab.setup.leader);
     let elected = round.limit(election).await.unwrap_or(Ok(()));
     let started = apps::start_deferred(&lab, &case.plan).await;
     let written_back = write_back_new_disks(case, &lab).await;

@@ -36,7 +36,7 @@ pub(crate) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
     };
 
     let mut notes = Vec::from_iter(full_disks::note(case));
-    if lab.existing.is_some() && plan.setup.needs_new_servers() {
+    if lab.existing.is_some() && plan.lab.setup.needs_new_servers() {
         notes.push("the scenario's server settings were not applied".to_owned());
     }
 
@@ -44,7 +44,7 @@ pub(crate) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
     let setup = RunSetup {
         place: place.clone(),
         nodes: lab.nodes.clone(),
-        tick_us: plan.tick_us,
+        tick_us: plan.lab.tick_us,
         selects_apache: case.servers.has_apache(),
         clients: plan.clients,
         rate: plan.rate,
@@ -58,10 +58,10 @@ pub(crate) fn initial_facts(case: &Case, lab: &Lab) -> RunFacts {
         skips_availability: !plan.check.is_on(AVAILABILITY),
         has_relay: relay::is_needed(plan),
         has_workload_faults: false,
-        has_applications: !plan.setup.apps.is_empty(),
+        has_applications: !plan.lab.setup.apps.is_empty(),
         has_step_commands: plan.has_commands(),
         has_test_command: case.subject.is_some(),
-        has_imported_data: plan.setup.from.is_some() && place == LabPlace::Own,
+        has_imported_data: plan.lab.setup.from.is_some() && place == LabPlace::Own,
     };
     RunFacts {
         v: 1,

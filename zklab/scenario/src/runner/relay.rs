@@ -35,7 +35,7 @@ fn client_faults(plan: &Plan) -> impl Iterator<Item = &ClientFault> {
 
 /// Returns true if the plan asks for the relay or has a client fault.
 pub(crate) fn is_needed(plan: &Plan) -> bool {
-    plan.setup.forces_relay || client_faults(plan).next().is_some()
+    plan.lab.setup.forces_relay || client_faults(plan).next().is_some()
 }
 
 /// Returns true if the case has clients other than the lab's own.
@@ -55,7 +55,7 @@ pub(super) fn has_workload_faults(case: &Case, info: &LabInfo) -> bool {
 /// Where the servers' addresses lead to the relay, its own ports set it apart from a test command.
 pub(super) fn workload_addresses(case: &Case, info: &LabInfo) -> Result<Vec<SocketAddr>, LabError> {
     let is_relayed = has_workload_faults(case, info)
-        || case.plan.setup.forces_relay && !has_programs(case, info);
+        || case.plan.lab.setup.forces_relay && !has_programs(case, info);
     let shares_ports = case.subject.is_some() && is_transparent(info);
     match &info.relay {
         Some(relay) if is_relayed || shares_ports => {

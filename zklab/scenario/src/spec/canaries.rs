@@ -5,7 +5,7 @@ use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::fault::links::change::parse_size;
 use zklab_ensemble::load::canaries::{BurstConfig, CanaryConfig};
 
-use super::reader::{Section, Value};
+use super::reader::{Section, Value, bounded_choice};
 
 /// Maximum size of one write of a burst, in bytes.
 const BURST_SIZE_MAX: u64 = 64 << 20;
@@ -19,7 +19,7 @@ pub(super) fn parse(load: &Section<'_>, node_count: u8) -> Result<Option<CanaryC
         });
     };
     // The values are checked like a choice, but all of them apply.
-    super::bounded_choice(&canaries, Unit::Time, 10_000, 600_000_000)?;
+    bounded_choice(&canaries, Unit::Time, 10_000, 600_000_000)?;
     let timeouts = canaries
         .items()
         .into_iter()

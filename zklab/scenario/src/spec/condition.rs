@@ -10,8 +10,8 @@ use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
 use zklab_ensemble::fault::step;
 use zklab_ensemble::fault::step::StepOptions;
 
-use super::reader::{self, Section, Value};
-use super::{UnresolvedStep, bounded_choice};
+use super::UnresolvedStep;
+use super::reader::{self, Section, Value, bounded_choice};
 
 /// Kinds of events that a step can wait for.
 pub(crate) const AWAITABLE_EVENTS: [&str; 22] = [

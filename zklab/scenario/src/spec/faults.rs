@@ -7,8 +7,8 @@ use zklab_ensemble::fault::step;
 use zklab_ensemble::fault::step::StepOptions;
 
 use super::action::WrittenAction;
-use super::reader::{Section, Value};
-use super::{RandomFaultSpec, action, bounded_choice, error_at};
+use super::reader::{Section, Value, bounded_choice, error_at};
+use super::{RandomFaultSpec, action};
 
 /// Maximum expected number of random faults in one plan, which is held in memory.
 const EXPECTED_RANDOM_FAULTS_MAX: u64 = 1_000_000;

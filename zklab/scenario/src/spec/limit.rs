@@ -11,7 +11,7 @@ use super::expect::{
 };
 use super::limit_table::{FindPeriod, LIMITS, Limit, LimitKind, Measurements, MissingFigure};
 use super::reader::Value;
-use super::setup::quoted;
+use super::toml_text::quoted;
 
 /// The result of a limit, or its name and the reason why it has none.
 pub(crate) type Evaluation = Result<ExpectationResult, (String, MissingFigure)>;

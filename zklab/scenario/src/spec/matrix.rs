@@ -240,7 +240,7 @@ then.kill = { lab = { observers = 1 }, step = [{ do = "kill {target}" }] }
             .map(|step| step.written.to_string())
             .collect();
         assert_eq!(steps, ["pause n1", "kill n1"]);
-        assert_eq!((plan.nodes, plan.observers), (3, 1));
+        assert_eq!((plan.lab.nodes, plan.lab.observers), (3, 1));
     }
 
     #[test]
@@ -293,8 +293,8 @@ then.kill = { lab = { observers = 1 }, step = [{ do = "kill {target}" }] }
             let again = Plan::from_scenario(&again, HexSeed(1)).unwrap();
             assert!(plan.canaries.is_some());
             assert_eq!(
-                (again.steps, again.canaries, again.setup),
-                (plan.steps, plan.canaries, plan.setup)
+                (again.steps, again.canaries, again.lab.setup),
+                (plan.steps, plan.canaries, plan.lab.setup)
             );
         }
     }

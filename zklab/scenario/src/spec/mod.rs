@@ -24,10 +24,11 @@ pub(crate) mod paths;
 pub(crate) mod private;
 pub(crate) mod reader;
 pub mod schema;
-pub(crate) mod setup;
 mod shell_variables;
 mod step_keys;
+pub(crate) mod toml_text;
 pub(crate) mod unpublished;
+mod value_type;
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -42,8 +43,9 @@ use self::action::{Action, WrittenAction};
 use self::ast::Table;
 use self::condition::{AfterTrigger, WhenCondition};
 use self::expect::{EnabledChecks, Expectations};
-use self::reader::{Section, SourceFile, Value};
-use self::setup::LabSetup;
+pub(crate) use self::lab::LabOverrides;
+pub use self::lab::{LabFlags, LabModel};
+use self::reader::{Section, SourceFile, Value, bounded_choice};
 
 /// The server setting that a run with applications changes, unless the scenario sets it.
 pub(crate) const LEADER_GAP_KEY: &str = "leaderGapMaxMs";
@@ -80,28 +82,6 @@ pub struct Scenario {
     /// The enabled checks.
     pub check: EnabledChecks,
 }
-
-/// The `lab` table of a scenario.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LabModel {
-    /// Number of voters.
-    pub nodes: AmountDistribution,
-    /// Number of observers.
-    pub observers: AmountDistribution,
-    /// The servers' `tickTime`, in microseconds.
-    pub tick: AmountDistribution,
-    /// The kind of network; `auto` by default.
-    pub net: String,
-    /// Candidate locations of the data: `auto`, `tmpfs`, `disk` or a directory.
-    pub data: Vec<String>,
-    /// Candidate link profiles; empty means no added latency.
-    pub profile: Vec<String>,
-    /// The options that the seed does not choose.
-    pub setup: LabSetup,
-}
-
-/// Function that changes a scenario's lab before its steps are validated against that lab.
-pub(crate) type LabOverrides<'a> = &'a dyn Fn(&mut LabModel);
 
 /// The `load` table of a scenario, which defines the workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -315,7 +295,7 @@ impl Scenario {
         overrides: LabOverrides<'_>,
     ) -> Result<Self, LabError> {
         let top = Section::new(source, table, 0, "a scenario", &KEYS)?;
-        let mut lab = LabModel::parse(&top)?;
+        let mut lab = lab::parse(&top)?;
         overrides(&mut lab);
 
         let node_count =
@@ -411,25 +391,6 @@ fn stem(name: &str) -> String {
         || "scenario".to_owned(),
         |stem| stem.to_string_lossy().into_owned(),
     )
-}
-
-/// Parses a choice and checks that all its values are between `low` and `high`.
-fn bounded_choice(
-    value: &Value<'_>,
-    unit: Unit,
-    low: u64,
-    high: u64,
-) -> Result<AmountDistribution, LabError> {
-    let choice = value.choice(unit)?;
-    if choice.smallest() < low || choice.largest() > high {
-        return Err(value.error(format!(
-            "{} must be between {} and {}",
-            value.key(),
-            unit.render(low),
-            unit.render(high)
-        )));
-    }
-    Ok(choice)
 }
 
 fn parse_load(
@@ -705,12 +666,4 @@ fn parse_exec<'a>(
         .map(|command| WrittenAction::of_command(&command))
         .collect();
     Ok(Some((exec, words)))
-}
-
-/// Converts a step parse error to an error at the value's position in the file.
-fn error_at(value: &Value<'_>, error: LabError) -> LabError {
-    LabError {
-        hint: error.hint,
-        ..value.error(error.cause)
-    }
 }

@@ -358,6 +358,33 @@ impl<'a> Value<'a> {
     }
 }
 
+/// Parses a choice and checks that all its values are between `low` and `high`.
+pub(super) fn bounded_choice(
+    value: &Value<'_>,
+    unit: Unit,
+    low: u64,
+    high: u64,
+) -> Result<AmountDistribution, LabError> {
+    let choice = value.choice(unit)?;
+    if choice.smallest() < low || choice.largest() > high {
+        return Err(value.error(format!(
+            "{} must be between {} and {}",
+            value.key(),
+            unit.render(low),
+            unit.render(high)
+        )));
+    }
+    Ok(choice)
+}
+
+/// Converts a step parse error to an error at the value's position in the file.
+pub(super) fn error_at(value: &Value<'_>, error: LabError) -> LabError {
+    LabError {
+        hint: error.hint,
+        ..value.error(error.cause)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,6 +9,7 @@ use super::condition::AWAITABLE_EVENTS;
 use super::expect::check_keys;
 use super::faults::RANDOM_KINDS;
 use super::limit_table::{LIMITS, LimitKind};
+use super::value_type::ValueType;
 use super::{KEYS, LOAD_KEYS, STEP_KEYS, lab};
 
 /// Template for a new scenario file.
@@ -17,13 +18,10 @@ pub const TEMPLATE: &str = include_str!("../template.toml");
 /// Returns the JSON Schema of scenario files.
 #[must_use]
 pub fn schema() -> Value {
-    let time = json!({ "type": ["string", "array"], "description": "A duration (\"250ms\"), or a \
-        range (\"1s..2s\") or list from which the seed picks a value" });
-    let count = json!({ "type": ["integer", "string", "array"], "description": "A number (5), or a range (\"2..5\") or list from which the seed picks a value" });
+    let time = ValueType::Time.schema();
+    let count = ValueType::Count.schema();
     let chance = json!({ "type": ["string", "number", "array"], "description": "A probability (\"1%\") or a range (\"0..5%\")" });
-    let words = json!({ "type": ["string", "array"] });
-    let text = json!({ "type": "string" });
-    let flag = json!({ "type": "boolean" });
+    let words = ValueType::Texts.schema();
     let table = |properties: Value| json!({ "type": "object", "additionalProperties": false, "properties": properties });
 
     let mut step = table(json!({
@@ -81,12 +79,6 @@ pub fn schema() -> Value {
     }
     check["digest"] = json!({ "enum": [true, false, "every-zxid"] });
 
-    let lab = table(
-        json!({ "nodes": count, "observers": count, "tick": time, "net": { "type": "string" }, "data": words, "profile": words, "set": any_table(), "env": any_table(), "apps": any_table(), "restart_apps": time, "jvm": words, "auth": words, "jaas": text, "relay": flag, "leader": text,
-            "server": text, "upgrade_to": text, "version_of": any_table(), "from": words, "tls": flag, "from_logs": text, "publish": { "type": "integer" },
-            "no_wire": flag, "disk_faults": flag, "disk_writes": flag }),
-    );
-
     let mut top = table(json!({
         "$schema": { "type": "string", "description": "Location of this schema, for editors" },
         "v": { "type": "integer" },
@@ -94,7 +86,7 @@ pub fn schema() -> Value {
         "about": { "type": "string", "description": "One-line description" },
         "seeds": { "type": "integer", "description": "Number of seeds to run unless --count is given" },
         "duration": time, "pace": time,
-        "lab": lab,
+        "lab": table(lab::schema_properties()),
         "load": table(json!({ "clients": count, "via": client_kind_schema(), "rate": count, "mix": { "type": ["string", "object"] }, "session_timeout": time, "canaries": words, "burst": burst_schema() })),
         "step": { "type": "array", "items": step },
         "fault": { "type": "array", "items": fault },
@@ -116,7 +108,6 @@ fn has_all_keys(top: &Value) -> bool {
         && STEP_KEYS
             .iter()
             .all(|key| !top["properties"]["step"]["items"]["properties"][*key].is_null())
-        && (lab::KEYS.iter()).all(|key| !top["properties"]["lab"]["properties"][*key].is_null())
         && LOAD_KEYS
             .iter()
             .all(|key| !top["properties"]["load"]["properties"][*key].is_null())
@@ -136,14 +127,6 @@ fn client_kind_schema() -> Value {
         "anyOf": [word, { "type": "array", "items": word }],
         "description": "Client implementation: zklab's own, the zookeeper-client crate, or both \
             (the crate for one client in four)",
-    })
-}
-
-/// Returns the schema of a table with arbitrary keys, or of a list of `KEY=VALUE`.
-fn any_table() -> Value {
-    json!({
-        "type": ["object", "array"], "items": { "type": "string" },
-        "additionalProperties": { "type": ["string", "number", "boolean"] },
     })
 }
 

@@ -8,8 +8,8 @@ use zklab_ensemble::fault::heal::{HealRequest, is_heal_target};
 use zklab_ensemble::fault::request::FaultRequest;
 
 use super::action::{Action, WrittenAction};
-use super::reader::{Section, SourceFile, Value};
-use super::{UnresolvedStep, error_at, paths, private};
+use super::reader::{Section, SourceFile, Value, error_at};
+use super::{UnresolvedStep, paths, private};
 
 /// The keys that are options of an action, each with its keyword in the action's text.
 const OPTION_KEYS: [(&str, &str); 11] = [

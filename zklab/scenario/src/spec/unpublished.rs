@@ -7,10 +7,10 @@ use std::mem;
 use zklab_base::error::LabError;
 use zklab_ensemble::node::Settings;
 use zklab_ensemble::node::setting_values::ValuePlace;
+use zklab_ensemble::supervisor::description::LabSetup;
 
 use super::action::WrittenAction;
 use super::private::{self, PRIVATE_DIR, is_missing};
-use super::setup::LabSetup;
 use super::shell_variables::replace_assigned_values;
 use super::{LabModel, LabOverrides, Scenario};
 

@@ -1,14 +1,14 @@
 //! Tests that a lab is the same from the command line, from a file and from a run directory.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use zkd_proto::prng::Prng;
 use zklab_ensemble::fault::options::word_to_path;
 use zklab_ensemble::supervisor::import::ImportSource;
 use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_scenario::spec::discover;
-use zklab_scenario::{LabDescription, Plan, RunDir, ServerSelection};
+use zklab_scenario::{Plan, RunDir, ServerSelection, up_request};
 
 use super::*;
 use crate::cli::bench::BenchArgs;
@@ -30,22 +30,22 @@ const PROFILE: &str = "sites = 1\nwithin = { delay = \"7ms\" }\n";
 /// Values that need quoting in TOML.
 const TEXTS: [&str; 5] = ["1", "a b", "it's \"so\"", "x=y, z = {}", "ä\\#z"];
 
-fn definitions() -> Vec<Arg> {
-    let command = LabOptions::augment_args(Command::new("lab"));
-    command.get_arguments().cloned().collect()
-}
+/// Draws the values of an option. A new option with a value must be added here.
+fn draw_values(option: &Arg, dir: &Path, prng: &mut Prng) -> Vec<String> {
+    if !option.get_action().takes_values() {
+        return Vec::new();
+    }
 
-/// Draws the values of an option. A new option must be added here.
-fn draw_values(id: &str, dir: &Path, prng: &mut Prng) -> Vec<String> {
+    let id = option.get_id().as_str();
     let path = |name: &str| dir.join(name).display().to_string();
     let names: &[&str] = match id {
-        "version_of" => &["n1", "n2", "n3"],
+        "version-of" => &["n1", "n2", "n3"],
         "app" => &["web", "db", "a-b"],
         "set" | "env" => &["snapCount", "a.b", "Z"],
         _ => &[],
     };
     if !names.is_empty() {
-        let values = if id == "version_of" {
+        let values = if id == "version-of" {
             &["zkd", "apache:3.9.4"][..]
         } else {
             &TEXTS
@@ -62,22 +62,19 @@ fn draw_values(id: &str, dir: &Path, prng: &mut Prng) -> Vec<String> {
         "nodes" => prng.between(6, 25).to_string(),
         "observers" => prng.between(1, 25).to_string(),
         "publish" => prng.between(1, 65535).to_string(),
-        "tick" | "restart_apps" => format!("{}ms", prng.between(201, 60_000)),
+        "tick" | "restart-apps" => format!("{}ms", prng.between(201, 60_000)),
         "server" => (*prng.pick(&["apache", "mixed", "apache:3.8.4", "/opt/zkd"])).to_owned(),
         "net" => (*prng.pick(&["tun", "packet", "proxy", "loopback"])).to_owned(),
         "data" => prng
             .pick(&["tmpfs".to_owned(), "disk".to_owned(), path("kept")])
             .clone(),
         "profile" => prng.pick(&["wan3".to_owned(), path("links.toml")]).clone(),
-        "upgrade_to" => "/bin/sh".to_owned(),
+        "upgrade-to" => "/bin/sh".to_owned(),
         "from" => path("snapshots"),
-        "from_logs" => path("logs"),
+        "from-logs" => path("logs"),
         "jaas" => path("client.jaas"),
         "auth" => format!("digest:ops:{}", prng.pick(&TEXTS)),
         "jvm" => format!("-Dx={}", prng.pick(&TEXTS)),
-        "no_wire" | "tls" | "relay" | "no_relay" | "disk_faults" | "disk_writes" => {
-            return Vec::new();
-        }
         _ => panic!("the test generates no value for the option {id}"),
     }]
 }
@@ -99,28 +96,29 @@ impl WrittenLab {
             .extend(values.iter().map(|value| format!("{flag}={value}")));
 
         let id = option.get_id().as_str();
+        let key = id.replace('-', "_");
         let is_repeatable = matches!(option.get_action(), clap::ArgAction::Append);
         self.entries.push(match (id, values) {
-            ("no_relay", _) => "relay = false".to_owned(),
+            ("no-relay", _) => "relay = false".to_owned(),
             ("app", _) => format!("apps = {}", toml::Value::from(values.to_vec())),
-            (_, []) => format!("{id} = true"),
-            _ if is_repeatable => format!("{id} = {}", toml::Value::from(values.to_vec())),
-            (_, [value, ..]) => format!("{id} = {}", toml::Value::from(value.as_str())),
+            (_, []) => format!("{key} = true"),
+            _ if is_repeatable => format!("{key} = {}", toml::Value::from(values.to_vec())),
+            (_, [value, ..]) => format!("{key} = {}", toml::Value::from(value.as_str())),
         });
     }
 
     fn draw(dir: &Path, prng: &mut Prng) -> Self {
         let mut lab = Self::default();
-        for option in definitions() {
+        for option in LabFlags::definitions() {
             let id = option.get_id().as_str();
             let has = |flag: &str| lab.arguments.iter().any(|word| word.starts_with(flag));
             let is_used = match id {
-                "from_logs" => has("--from"),
-                "no_relay" => !has("--relay") && prng.one_in(2),
+                "from-logs" => has("--from"),
+                "no-relay" => !has("--relay") && prng.one_in(2),
                 _ => prng.one_in(2),
             };
             if is_used {
-                lab.add(&option, &draw_values(id, dir, prng));
+                lab.add(&option, &draw_values(&option, dir, prng));
             }
         }
         lab
@@ -230,15 +228,15 @@ fn generated_lab_is_the_same_from_the_command_line_a_file_and_a_moved_run() {
             .iter()
             .fold(table, |table, name| table.replace(&prefix(name), name));
         let from_file = plan_of_file(&write(dir.path(), "x.toml", &table));
-        let expected = with_contents(plan.lab());
-        assert_eq!(with_contents(from_file.lab()), expected, "seed {seed}");
+        let expected = with_contents(plan.lab.clone());
+        assert_eq!(with_contents(from_file.lab), expected, "seed {seed}");
 
         let repeated = parse_lab_args("run clean", &written.arguments).arguments(&[]);
         let concealed = plan.without_secrets();
         assert_eq!(plan_of(&empty, &repeated), concealed, "seed {seed}");
 
         let (moved, _dir) = save_and_move(&plan, dir.path());
-        assert_eq!(with_contents(moved.lab()), expected, "seed {seed}");
+        assert_eq!(with_contents(moved.lab), expected, "seed {seed}");
     }
 }
 
@@ -247,30 +245,30 @@ fn every_option_reaches_the_request_and_the_saved_scenario_of_every_command() {
     let dir = tempfile::tempdir().unwrap();
     let empty = create_project(dir.path());
     let mut prng = Prng::new(115);
-    for option in definitions() {
+    for option in LabFlags::definitions() {
         let id = option.get_id().as_str();
         let mut written = WrittenLab::default();
-        written.add(&option, &draw_values(id, dir.path(), &mut prng));
+        written.add(&option, &draw_values(&option, dir.path(), &mut prng));
         let mut before = Vec::new();
-        if id == "from_logs" {
+        if id == "from-logs" {
             before.push(format!("--from={}/snapshots", dir.path().display()));
         }
         let after = [&before[..], &written.arguments].concat();
 
         let file = match id {
-            "no_relay" => write(dir.path(), "relay.toml", "lab.relay = true"),
+            "no-relay" => write(dir.path(), "relay.toml", "lab.relay = true"),
             _ => empty.clone(),
         };
         let [old, new] = [&before, &after].map(|arguments| plan_of(&file, arguments));
         assert_ne!(old.to_toml(), new.to_toml(), "{id} is not saved");
 
         let [old, new] = [old, new].map(|plan| {
-            let mut servers = ServerSelection::kinds_of(&plan.setup);
+            let mut servers = ServerSelection::kinds_of(&plan.lab.setup);
             servers.server = zklab_ensemble::node::ServerKind::Zkd(servers.word.clone().into());
-            let mut lab = plan.lab();
+            let mut lab = plan.lab.clone();
             // The default location is one of the two that the option can name.
             lab.data = lab.data.replace("auto", "/default");
-            let mut request = lab.request(String::new(), &servers).unwrap();
+            let mut request = up_request(String::new(), lab, &servers).unwrap();
             request.asked_us = 0;
             format!("{request:?}")
         });
@@ -302,7 +300,7 @@ fn every_command_has_the_same_options_under_one_heading() {
             .filter(|arg| arg.get_help_heading() == Some(HEADING));
         assert_eq!(
             ids(&mut listed),
-            ids(&mut definitions().iter()),
+            ids(&mut LabFlags::definitions().iter()),
             "{command}"
         );
     }

@@ -155,7 +155,7 @@ fn recorded_steps(
             None => line.resolved.clone(),
         };
         let options = StepOptions {
-            apps: plan.setup.app_names(),
+            apps: plan.lab.setup.app_names(),
             ..StepOptions::default()
         };
 

@@ -69,7 +69,7 @@ impl SavedRun {
 
         let flags = overrides.flags(&[]);
         let mut saved = Self {
-            net: plan.lab().net,
+            net: plan.lab.net,
             has_other_servers: flags.contains(&"--server") || flags.contains(&"--version-of"),
             differences: Vec::new(),
             record,
@@ -91,7 +91,7 @@ impl SavedRun {
     /// Chooses the original's kind of network, or the best one if this host lacks it.
     fn choose_network(&mut self, overrides: &LabArgs) {
         let original = self.record.net.parse().ok();
-        let needs_links = overrides.needs_links(self.plan.setup.forces_relay);
+        let needs_links = overrides.needs_links(self.plan.lab.setup.forces_relay);
         let original = original.filter(|net| *net != NetKind::Loopback || !needs_links);
         self.net = original.unwrap_or(self.net);
 
@@ -102,7 +102,7 @@ impl SavedRun {
         };
         if !is_available {
             let wanted = std::mem::replace(&mut self.net, best_network());
-            self.plan.net = self.net.to_string();
+            self.plan.lab.net = self.net;
             self.differences.push(format!(
                 "the original run had the network {wanted}, which this host does not allow; using {}",
                 self.net
@@ -112,8 +112,8 @@ impl SavedRun {
 
     /// Keeps the new lab out of the user's data directory, which the original run has changed.
     fn leave_data_directory(&mut self) {
-        if self.plan.lab().has_data_directory() {
-            let dir = std::mem::replace(&mut self.plan.data, "disk".to_owned());
+        if self.plan.lab.has_data_directory() {
+            let dir = std::mem::replace(&mut self.plan.lab.data, "disk".to_owned());
             self.differences.push(format!(
                 "the original run kept its data in {dir}; using a new directory on disk, without \
                  what was there before"
@@ -124,6 +124,7 @@ impl SavedRun {
     fn note_unsaved_profile(&mut self) {
         let file = self
             .plan
+            .lab
             .profile
             .iter()
             .find(|name| !LinkProfile::is_built_in(name));
@@ -151,7 +152,7 @@ impl SavedRun {
         context: &Context,
         has_several_labs: bool,
     ) -> Result<ServerSelection, LabError> {
-        let servers = ServerSelection::of(&self.plan.setup).map_err(|error| {
+        let servers = ServerSelection::of(&self.plan.lab.setup).map_err(|error| {
             if self.has_other_servers {
                 return error;
             }
@@ -167,7 +168,7 @@ impl SavedRun {
             LabError::new(error.exit, cause).hint(hint)
         })?;
         if has_several_labs {
-            self.plan.lab().check_several_labs(false)?;
+            self.plan.lab.check_several_labs(false)?;
         }
 
         let warnings = self.plan.validate_lab(&servers)?;

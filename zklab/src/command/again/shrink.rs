@@ -73,7 +73,11 @@ pub(in crate::command) fn shrink(context: &Context, args: &ShrinkArgs) -> Result
 
     let mut error = None;
     let found = smaller::shrink(&start, |plan| {
-        progress.set_message(&format!("{} steps, {} nodes", plan.steps.len(), plan.nodes));
+        progress.set_message(&format!(
+            "{} steps, {} nodes",
+            plan.steps.len(),
+            plan.lab.nodes
+        ));
         shrinker.fails(plan, args.tries).unwrap_or_else(|failure| {
             error = Some(failure);
             None
@@ -182,7 +186,7 @@ impl<'a> Shrinker<'a> {
 
     /// Runs a plan once. Returns `None` if it could not be run or was interrupted.
     fn run(&self, plan: &Plan, dir: &Path) -> Option<RunRecord> {
-        let servers = ServerSelection::of(&plan.setup).ok()?;
+        let servers = ServerSelection::of(&plan.lab.setup).ok()?;
         let mut case = case(plan.clone(), servers, self.original.net).ok()?;
         dir.clone_into(&mut case.folder);
         let own = case.clone();
@@ -285,7 +289,7 @@ impl<'a> Shrinker<'a> {
         let small = &self.best.0;
         let ops = [self.original.record.load.ops, self.best.1];
         let steps = [plan.steps.len(), small.steps.len()];
-        let nodes = [plan.nodes, small.nodes];
+        let nodes = [plan.lab.nodes, small.lab.nodes];
         let refails = match confirmations {
             Some(count) => format!("failed in {count} of {CONFIRMATIONS} reruns"),
             None if interrupt::is_requested() => "interrupted".to_owned(),

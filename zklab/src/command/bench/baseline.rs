@@ -6,8 +6,8 @@ use std::time::Duration;
 use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_bench::baseline::{RelayMode, Relays};
 use zklab_bench::{BenchPlan, Milestone, ResourceUsage, Workload};
+use zklab_ensemble::supervisor::description::LabDescription;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
-use zklab_scenario::LabDescription;
 
 use super::load;
 use crate::cli::bench::{BenchArgs, BenchMode};

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use zklab_base::error::LabError;
+use zklab_ensemble::supervisor::description::LabDescription;
 use zklab_ensemble::supervisor::lab_dir::DataLocation;
 use zklab_ensemble::supervisor::protocol::UpRequest;
 use zklab_net::links::NetKind;
-use zklab_scenario::{LabDescription, ServerSelection};
+use zklab_scenario::spec::LabModel;
+use zklab_scenario::{ServerSelection, up_request};
 
 use super::start::DEFAULT_SIZES;
 use super::target::ServerSource;
@@ -27,14 +29,14 @@ pub(super) struct BenchLab {
 impl BenchLab {
     /// Describes the lab of `--server`, or that of the server `against`, which all its nodes run.
     pub(super) fn new(args: &BenchArgs, against: Option<&str>) -> Result<Self, LabError> {
-        let mut description = LabDescription::with_defaults(args.ensemble_size(), TICK_US, |lab| {
-            lab.net = args.lab.net.unwrap_or(NetKind::Loopback).to_string();
-            // Use ZooKeeper's default. Other labs enable reconfiguration, which makes each server
-            // rewrite its `zoo.cfg` on first start.
-            lab.setup.settings.config = vec![("reconfigEnabled".to_owned(), "false".to_owned())];
-            args.lab.apply(lab);
-        });
+        let mut lab = LabModel::new(args.ensemble_size(), TICK_US);
+        lab.net = args.lab.net.unwrap_or(NetKind::Loopback);
+        // Use ZooKeeper's default. Other labs enable reconfiguration, which makes each server
+        // rewrite its `zoo.cfg` on first start.
+        lab.setup.settings.config = vec![("reconfigEnabled".to_owned(), "false".to_owned())];
+        args.lab.apply(&mut lab);
 
+        let mut description = lab.into_description();
         let setup = &mut description.setup;
         if let Some(server) = against {
             setup.server = Some(server.to_owned());
@@ -64,7 +66,7 @@ impl BenchLab {
             nodes,
             ..self.description.clone()
         };
-        let mut request = description.request(name, &self.servers)?;
+        let mut request = up_request(name, description, &self.servers)?;
         request.timeout_ms = STARTUP_TIMEOUT_MS;
         request.lease = true;
         request.is_measured = true;

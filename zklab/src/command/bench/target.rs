@@ -231,7 +231,7 @@ pub(super) fn version_2_dir(node: &NodeInfo) -> PathBuf {
 fn start_lab(planned: &BenchLab, nodes: u8, number: usize) -> Result<BenchTarget, LabError> {
     let lab = format!("bench-{}-{number}", process::id());
     let request = planned.request(lab.clone(), nodes, number)?;
-    let mut lease = Connection::launch_for_benchmark(request.net)?;
+    let mut lease = Connection::launch_for_benchmark(request.lab.net)?;
     let report: UpReport = lease
         .call(&Request::Up(Box::new(request)), |_| true)?
         .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;

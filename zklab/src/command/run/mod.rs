@@ -155,7 +155,7 @@ fn validate_labs(
         || generators.iter().any(|generator| generator.count() > 1);
     for generator in generators {
         for plan in generator.first_plans().filter(|_| has_several_labs) {
-            plan?.lab().check_several_labs(args.jobs > 1)?;
+            plan?.lab.check_several_labs(args.jobs > 1)?;
         }
         for warning in generator.validate_labs(has_overrides)? {
             context.out.warn(&warning);
@@ -399,7 +399,7 @@ fn supported_network_for_plan(wanted: NetKind, plan: &Plan) -> Result<NetKind, L
     }
 
     let requested = match wanted {
-        NetKind::Auto => plan.net.parse().unwrap_or(NetKind::Auto),
+        NetKind::Auto => plan.lab.net,
         given => given,
     };
     let kind = match requested {
@@ -410,7 +410,7 @@ fn supported_network_for_plan(wanted: NetKind, plan: &Plan) -> Result<NetKind, L
         return plan.check_link_faults(kind).map(|()| kind);
     }
 
-    let what = match (plan.first_step_needing_links(), &plan.profile) {
+    let what = match (plan.first_step_needing_links(), &plan.lab.profile) {
         (Some(step), _) => format!("step {:?} ({})", step.id, step.text()),
         (None, Some(profile)) => format!("profile {profile:?}"),
         (None, None) => return Ok(kind),

@@ -82,8 +82,8 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
     };
     let plan = Plan::from_scenario(&scenario, seed)?;
     // All rounds run on one lab, so fix its size to that of the first plan.
-    scenario.lab.nodes = AmountDistribution::fixed(u64::from(plan.nodes));
-    scenario.lab.observers = AmountDistribution::fixed(u64::from(plan.observers));
+    scenario.lab.nodes = AmountDistribution::fixed(u64::from(plan.lab.nodes));
+    scenario.lab.observers = AmountDistribution::fixed(u64::from(plan.lab.observers));
 
     let (net, servers) = match &on {
         Some(lab) => lab
@@ -91,7 +91,7 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
             .map(|()| (lab.net, lab.servers()))?,
         None => (
             network_for_plan(args.lab.net_or_auto(), &plan)?,
-            ServerSelection::of(&plan.setup)?,
+            ServerSelection::of(&plan.lab.setup)?,
         ),
     };
 
@@ -115,7 +115,7 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
     };
 
     if args.is_per_request() {
-        case.plan.lab().check_several_labs(false)?;
+        case.plan.lab.check_several_labs(false)?;
     }
     if case.on.is_none() {
         for warning in case.validate_lab()? {
@@ -182,7 +182,7 @@ fn run_sweep(
         },
         budget: wanted.budget,
         // Only one lab can have the fixed port.
-        jobs: (case.plan.setup.publish.map(|_| 1)).or(wanted.jobs.map(usize::from)),
+        jobs: (case.plan.lab.setup.publish.map(|_| 1)).or(wanted.jobs.map(usize::from)),
         is_fail_fast: wanted.fail_fast,
         policy: FailurePolicy {
             is_strict: args.strict,

@@ -7,6 +7,7 @@ use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
 use zklab_ensemble::fault::client::ClientRequest;
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::supervisor::protocol::Request;
+use zklab_net::links::NetKind;
 use zklab_scenario::apptest::options::TestOptions;
 use zklab_scenario::apptest::rotation::{ApplicationFault, FaultRotation};
 use zklab_scenario::apptest::service::ServiceChecks;
@@ -133,8 +134,8 @@ pub(super) fn scenario(args: &TestArgs, has_rotation: bool) -> Result<Scenario, 
 
     let lab = &mut scenario.lab;
     // In a namespace, the service's ports would not be on the test's 127.0.0.1.
-    if args.service.has_checks() && !lab.setup.apps.is_empty() && lab.net == "auto" {
-        "proxy".clone_into(&mut lab.net);
+    if args.service.has_checks() && !lab.setup.apps.is_empty() && lab.net == NetKind::Auto {
+        lab.net = NetKind::Proxy;
     }
 
     // The number of rounds is unknown.

@@ -28,7 +28,7 @@ pub use self::fault_reply::{FaultReply, FaultResponse};
 pub use self::members::{MemberReport, SyncDetails};
 pub use self::pcap::{PcapReport, PcapRequest};
 pub use self::seed::HexSeed;
-use crate::cluster::apps::{AppRequest, address_variable};
+use crate::cluster::apps::address_variable;
 use crate::cluster::status::AppStatus;
 use crate::disk::InterceptMode;
 use crate::fault::LinkProfile;
@@ -38,10 +38,11 @@ use crate::fault::request::FaultRequest;
 use crate::fault::signal::FailureMode;
 use crate::load::writers::WriterStats;
 use crate::node::tls::{self, ClientFiles};
-use crate::node::{ServerKind, Settings, VotingRole};
+use crate::node::{ServerKind, VotingRole};
 use crate::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
 use crate::observe::waterfall::Reelection;
-use crate::supervisor::import::ImportSource;
+use crate::supervisor::description::LabDescription;
+pub use crate::supervisor::import::ImportedData;
 use crate::supervisor::lab_dir::DataLocation;
 
 /// Message for the user after [`Request::InterceptDisks`] or the first disk fault.
@@ -137,107 +138,62 @@ pub enum Request {
     Fault(FaultRequest),
 }
 
-/// Request to start a lab.
+/// Request to start a lab: its description, what the command has located for it, and how to start it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UpRequest {
     /// Name of the lab.
     pub name: String,
-    /// Number of voters.
-    pub nodes: u8,
-    /// Number of observers.
-    pub observers: u8,
-    /// The server program that the nodes run.
+    /// The lab's options, with the values of their secrets, and the features that a plan needs.
+    pub lab: LabDescription,
+    /// The located program of the lab's `server`.
     pub server: ServerKind,
-    /// Overrides of the server program for individual nodes.
-    #[serde(default)]
+    /// The located programs of the nodes that run another server.
     pub version_of: Vec<(NodeId, ServerKind)>,
-    /// The server program that a restart with `--server upgrade` switches to, unless that is zkd.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The located program of the lab's `upgrade_to`.
     pub upgrade_to: Option<ServerKind>,
-    /// The servers' `tickTime`, in milliseconds.
-    pub tick_ms: u64,
-    /// The kind of network.
-    pub net: NetKind,
-    /// Where to store the data.
+    /// The location that the lab's `data` selects.
     pub data: DataLocation,
-    /// First port on 127.0.0.1 to forward to the nodes. `None` picks free ports.
-    #[serde(default)]
-    pub publish: Option<u16>,
+    /// The contents of the lab's `profile`.
+    pub profile: Option<Box<LinkProfile>>,
     /// Seed for the random behavior of the links.
-    #[serde(default)]
     pub seed: u64,
     /// Time for which the starting lab may make no progress, in milliseconds.
     pub timeout_ms: u64,
     /// The user's limit on the whole start, in milliseconds. It replaces `timeout_ms`.
-    #[serde(default)]
     pub limit_ms: Option<u64>,
-    /// Which file system calls to intercept, for power loss, failing fsync and full disks.
-    #[serde(default)]
-    pub disks: InterceptMode,
     /// Whether the servers' waits with an absolute deadline follow a skewed clock.
-    #[serde(default)]
     pub clocks: bool,
     /// Start the servers one at a time, and report the state after each.
     pub one_by_one: bool,
     /// When the user issued the command, in microseconds on the system's monotonic clock.
     pub asked_us: u64,
     /// Stop the lab when the requesting process disconnects or exits.
-    #[serde(default)]
     pub lease: bool,
     /// Stop the lab when the process with this id exits.
-    #[serde(default)]
     pub owner: Option<u32>,
     /// Whether the lab is used for a benchmark, in which case the servers are polled less often.
-    #[serde(default)]
     pub is_measured: bool,
     /// Whether servers without an event feed are polled at a tenth of the normal rate.
-    #[serde(default)]
     pub polls_slowly: bool,
-    /// Put the relay in front of the client ports, for request faults and the traffic trace.
-    #[serde(default)]
-    pub relay: bool,
-    /// Do not decode the messages between servers.
-    #[serde(default)]
-    pub no_wire: bool,
-    /// Link profile with the base settings of all links.
-    #[serde(default)]
-    pub profile: Option<Box<LinkProfile>>,
-    /// Additional server settings from the user.
-    #[serde(default)]
-    pub settings: Settings,
-    /// Start the servers with a copy of this data.
-    #[serde(default)]
-    pub from: Option<ImportSource>,
     /// Prepare for [`Request::CompareImport`].
-    #[serde(default)]
     pub compares_import: bool,
-    /// Applications to run in the lab.
-    #[serde(default)]
-    pub apps: Vec<AppRequest>,
     /// Leave the applications' start to a later request.
-    #[serde(default)]
     pub defers_apps: bool,
-    /// Restart an application this many milliseconds after it exits on its own.
-    #[serde(default)]
-    pub restart_apps_ms: Option<u64>,
 }
 
 impl UpRequest {
-    /// Creates a request, timestamped now, for a lab on the loopback network with its data on
-    /// tmpfs. All other options have their command-line defaults.
+    /// Creates a request, timestamped now, for a lab without a link profile whose nodes all run
+    /// `server`. The other fields have their command-line defaults.
     #[must_use]
-    pub fn new(name: String, nodes: u8, server: ServerKind) -> Self {
+    pub fn new(name: String, lab: LabDescription, server: ServerKind) -> Self {
         Self {
             name,
-            nodes,
-            observers: 0,
+            data: LabDescription::data_location(&lab.data),
+            lab,
             server,
             version_of: Vec::new(),
             upgrade_to: None,
-            tick_ms: 2000,
-            net: NetKind::Loopback,
-            data: DataLocation::Tmpfs,
-            publish: None,
+            profile: None,
             seed: 0,
             timeout_ms: 10_000,
             limit_ms: None,
@@ -248,16 +204,8 @@ impl UpRequest {
             owner: None,
             is_measured: false,
             polls_slowly: false,
-            relay: false,
-            no_wire: false,
-            disks: InterceptMode::No,
-            profile: None,
-            settings: Settings::default(),
-            from: None,
             compares_import: false,
-            apps: Vec::new(),
             defers_apps: false,
-            restart_apps_ms: None,
         }
     }
 
@@ -265,9 +213,9 @@ impl UpRequest {
     /// user has set a limit. ZooKeeper's default of 20 ticks would shorten them without notice.
     pub fn allow_long_sessions(&mut self) {
         const KEY: &str = "maxSessionTimeout";
-        let config = &mut self.settings.config;
+        let limit = SESSION_TIMEOUT_MAX_MS.max(self.lab.tick_ms().saturating_mul(20));
+        let config = &mut self.lab.setup.settings.config;
         if config.iter().all(|(key, _)| key != KEY) {
-            let limit = SESSION_TIMEOUT_MAX_MS.max(self.tick_ms.saturating_mul(20));
             config.insert(0, (KEY.to_owned(), limit.to_string()));
         }
     }
@@ -441,30 +389,6 @@ pub struct UpReport {
     pub lockout: Option<LabError>,
     /// The longest host stall during startup, in milliseconds.
     pub host_stall_max_ms: f64,
-}
-
-/// Description of the data that was imported into a lab.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct ImportedData {
-    /// Source directory of the snapshots.
-    pub dir: PathBuf,
-    /// Source directory of the transaction logs, if it is a different one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub logs: Option<PathBuf>,
-    /// Whether any transaction log was found.
-    pub has_logs: bool,
-    /// The zxid of the last transaction.
-    pub zxid: HexZxid,
-    /// Number of znodes.
-    pub znodes: u64,
-    /// Why zklab cannot load the data, although the servers can. `zxid` and `znodes` are then 0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub unreadable: Option<String>,
-    /// Whether the servers have the lab's super user, whose password `zklab env` prints.
-    #[serde(default)]
-    pub has_lab_super_user: bool,
-    /// Time to copy the data for all servers, in milliseconds.
-    pub ms: f64,
 }
 
 /// One node of a newly started lab.

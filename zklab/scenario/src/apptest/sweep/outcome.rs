@@ -448,7 +448,7 @@ impl<'s> OutcomeWriter<'s> {
         cases.runs = self.seen.runs;
         let mut notices = run_limitation_notices(&first.trace);
         notices.extend(cases.coverage.notices());
-        if !self.sweep.template.case.plan.setup.apps.is_empty() {
+        if !self.sweep.template.case.plan.lab.setup.apps.is_empty() {
             notices.push("only the command is tested, not the applications of --app".to_owned());
         }
         let warnings = self

@@ -107,7 +107,7 @@ impl WorkflowBuilder<'_> {
         for pod in self.pods(&nodes.join(","))? {
             let next = self
                 .step_start_us
-                .saturating_add(ROLLING_RESTART_GAP_TICKS * self.plan.tick_us);
+                .saturating_add(ROLLING_RESTART_GAP_TICKS * self.plan.lab.tick_us);
             self.step_end_us = Some(next);
             self.add((POD_KIND_AND_CATEGORY.0, "restart"), &[pod], &spec);
             if rolling {

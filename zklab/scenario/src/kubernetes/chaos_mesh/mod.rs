@@ -84,7 +84,7 @@ struct WorkflowBuilder<'a> {
 pub fn export(plan: &Plan, cluster: &KubernetesTarget) -> Export {
     let mut builder = WorkflowBuilder::new(plan, cluster, None, plan.seed.0);
     let mut remarks = Vec::new();
-    if let Some(name) = &plan.profile {
+    if let Some(name) = &plan.lab.profile {
         let profile = LinkProfile::open(name).map_err(|failure| failure.cause);
         let done = profile.and_then(|profile| builder.add_profile(&profile));
         remarks.extend(builder.take_remark(format!("lab (profile {name})"), done));
@@ -113,7 +113,7 @@ pub(crate) fn translate(
     request: Option<&FaultRequest>,
 ) -> Result<Translation, LabError> {
     let mut builder = WorkflowBuilder::new(plan, cluster, Some(status), seed);
-    let added = match (request, &plan.profile) {
+    let added = match (request, &plan.lab.profile) {
         (Some(request), _) => builder.add_fault(request),
         (None, Some(name)) => builder.add_profile(&LinkProfile::open(name)?),
         (None, None) => Ok(()),
@@ -237,7 +237,7 @@ impl<'a> WorkflowBuilder<'a> {
 
     /// Formats a lab duration, scaled so that it lasts the same number of ticks in the cluster.
     fn scaled_duration(&self, us: u64) -> String {
-        let ms = u128::from(us) * self.cluster.tick.as_millis() / u128::from(self.plan.tick_us);
+        let ms = u128::from(us) * self.cluster.tick.as_millis() / u128::from(self.plan.lab.tick_us);
         format!("{}ms", ms.max(1))
     }
 
@@ -247,7 +247,7 @@ impl<'a> WorkflowBuilder<'a> {
             .iter()
             .map(|chaos| chaos.until.unwrap_or(chaos.from));
         let last = times.fold(self.plan.duration_us, u64::max);
-        let end = last.saturating_add(UNHEALED_FAULT_EXTRA_TICKS * self.plan.tick_us);
+        let end = last.saturating_add(UNHEALED_FAULT_EXTRA_TICKS * self.plan.lab.tick_us);
 
         let mut templates = Vec::new();
         let mut lines = Vec::new();

@@ -67,7 +67,7 @@ impl WorkflowBuilder<'_> {
         }
 
         let all = self.all_pods();
-        let (voters, observers) = all.split_at(self.plan.nodes.into());
+        let (voters, observers) = all.split_at(self.plan.lab.nodes.into());
         let (role, index) = selector.split_once('[').unwrap_or((selector, ""));
         let pods = match (role, selector.parse::<NodeId>()) {
             (_, Ok(id)) => vec![id.index()],

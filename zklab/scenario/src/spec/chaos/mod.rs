@@ -470,7 +470,7 @@ mod tests {
             let mut text = String::new();
             for plan in plans(nodes, 0, &[], seed) {
                 let load = (plan.clients, plan.rate, &plan.mix);
-                text += &format!("{:?}", (load, &plan.heal, &plan.setup.settings.config));
+                text += &format!("{:?}", (load, &plan.heal, &plan.lab.setup.settings.config));
                 for step in &plan.steps {
                     // These steps run after all others.
                     if step.id.starts_with("locks-") || step.id.starts_with("damage-") {
@@ -525,7 +525,7 @@ mod tests {
     fn settings_of_the_user_replace_the_drawn_ones() {
         for key in ["snapCount", "zookeeper.snapCount", "snapshotSizeFactor"] {
             for plan in plans(3, 0, &[(key, "6"), (key, "7")], 1) {
-                let mut settings = plan.setup.settings.config;
+                let mut settings = plan.lab.setup.settings.config;
                 settings.retain(|(other, _)| key.ends_with(other));
                 assert_eq!(settings, [(key.to_owned(), "7".to_owned())]);
             }
