@@ -6,16 +6,14 @@ use zklab_base::error::LabError;
 use super::client::ClientFaultCommand;
 use super::clock::ClockArgs;
 use super::disk::DiskArgs;
-use super::heal::HealArgs;
-use super::link_settings::{
-    LinkCommand, LinkResetRequest, LinkSetArgs, LinkShowRequest, ThrottleArgs,
-};
+use super::heal::HealRequest;
+use super::link_settings::{LinkCommand, LinkSetArgs, ThrottleArgs};
 use super::members::{AddArgs, RemoveRequest};
 use super::message::MessageFaultArgs;
-use super::owner::FindOwner;
+use super::owner::{FindOwner, WithOwner};
 use super::partition::PartitionArgs;
 use super::process::{
-    KillArgs, NodesArgs, PauseArgs, RestartArgs, ResumeRequest, StartRequest, StopArgs,
+    KillArgs, PauseRequest, RestartArgs, ResumeRequest, StartRequest, StopRequest,
 };
 use super::request::FaultRequest;
 
@@ -23,17 +21,17 @@ use super::request::FaultRequest;
 #[derive(Debug, Subcommand)]
 pub enum FaultCommand {
     /// Kill nodes (SIGKILL)
-    Kill(KillArgs),
+    Kill(WithOwner<KillArgs>),
     /// Stop nodes gracefully (SIGTERM)
-    Stop(StopArgs),
+    Stop(WithOwner<StopRequest>),
     /// Start nodes that are down
-    Start(NodesArgs),
+    Start(WithOwner<StartRequest>),
     /// Restart nodes
-    Restart(RestartArgs),
+    Restart(WithOwner<RestartArgs>),
     /// Pause nodes (SIGSTOP)
-    Pause(PauseArgs),
+    Pause(WithOwner<PauseRequest>),
     /// Resume paused nodes (SIGCONT)
-    Resume(NodesArgs),
+    Resume(WithOwner<ResumeRequest>),
     /// Partition the network; also: zklab isolate leader
     Partition(PartitionArgs),
     /// Limit the bandwidth of links: zklab throttle leader 64kbit
@@ -53,7 +51,7 @@ pub enum FaultCommand {
     /// Skew the wall clocks of nodes
     Clock(ClockArgs),
     /// Remove active faults
-    Heal(HealArgs),
+    Heal(HealRequest),
     /// Add a node to a running lab
     Add(AddArgs),
     /// Remove a node from a running lab
@@ -70,30 +68,43 @@ impl FaultCommand {
     /// Fails if the options select no fault, or name a file or an owner that does not exist.
     pub fn into_request(self, find_owner: FindOwner<'_>) -> Result<FaultRequest, LabError> {
         Ok(match self {
-            Self::Kill(args) => FaultRequest::Kill(args.into_request(find_owner)?),
-            Self::Stop(args) => FaultRequest::Stop(args.into_request(find_owner)?),
-            Self::Restart(args) => FaultRequest::Restart(args.into_request(find_owner)?),
-            Self::Pause(args) => FaultRequest::Pause(args.into_request(find_owner)?),
+            Self::Kill(args) => {
+                let args = args.resolve(find_owner, |args| &mut args.nodes)?;
+                FaultRequest::Kill(args.into_request()?)
+            }
+            Self::Restart(args) => {
+                let args = args.resolve(find_owner, |args| &mut args.nodes)?;
+                FaultRequest::Restart(args.into_request()?)
+            }
+            Self::Stop(args) => {
+                FaultRequest::Stop(args.resolve(find_owner, |request| &mut request.nodes)?)
+            }
+            Self::Start(args) => {
+                FaultRequest::Start(args.resolve(find_owner, |request| &mut request.nodes)?)
+            }
+            Self::Pause(args) => {
+                FaultRequest::Pause(args.resolve(find_owner, |request| &mut request.nodes)?)
+            }
+            Self::Resume(args) => {
+                FaultRequest::Resume(args.resolve(find_owner, |request| &mut request.nodes)?)
+            }
             Self::Partition(args) => FaultRequest::Partition(args.into_request(find_owner)?),
-            Self::Start(args) => FaultRequest::Start(StartRequest {
-                nodes: args.selectors(find_owner)?,
-            }),
-            Self::Resume(args) => FaultRequest::Resume(ResumeRequest {
-                nodes: args.selectors(find_owner)?,
-            }),
             Self::Throttle(args) => {
                 FaultRequest::LinkSet(LinkSetArgs::from(args).into_request(find_owner)?)
             }
             Self::Link { command } => match command {
                 LinkCommand::Set(args) => FaultRequest::LinkSet(args.into_request(find_owner)?),
-                LinkCommand::Show { links } => FaultRequest::LinkShow(LinkShowRequest { links }),
-                LinkCommand::Reset { links } => FaultRequest::LinkReset(LinkResetRequest { links }),
+                LinkCommand::Show(request) => FaultRequest::LinkShow(request),
+                LinkCommand::Reset(request) => FaultRequest::LinkReset(request),
             },
             Self::Drop(args) => FaultRequest::Withhold(args.into_request(false)?),
             Self::Hold(args) => FaultRequest::Withhold(args.into_request(true)?),
             Self::Disk(args) => FaultRequest::Disk(args.into_request()?),
             Self::Clock(args) => FaultRequest::Clock(args.into_request()?),
-            Self::Heal(args) => FaultRequest::Heal(args.into_request()),
+            Self::Heal(mut request) => {
+                request.what.take_if(|what| what == "all");
+                FaultRequest::Heal(request)
+            }
             Self::Add(args) => FaultRequest::Add(args.into_request()?),
             Self::Rm(request) => FaultRequest::Rm(request),
             Self::Client(command) => {

@@ -34,39 +34,17 @@ const FIRST_PACKET_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for which `--wait` waits for the servers to catch up, unless their settings allow more.
 const CATCH_UP_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
-/// Arguments of `zklab heal`.
-#[derive(Debug, Args)]
-pub struct HealArgs {
+/// Arguments of `zklab heal`, which are also its request. In a request, `what` is `None` for all.
+#[derive(Clone, Debug, Args, Serialize, Deserialize)]
+pub struct HealRequest {
     /// A fault id such as f1, or a group: all, net, proc, disk, clock, client (default: all)
     #[arg(value_name = "FAULT", conflicts_with = "core")]
-    what: Option<String>,
+    pub what: Option<String>,
     /// Heal only these nodes and the links between them
     #[arg(long, value_delimiter = ',', num_args = 1.., value_name = "NODES")]
-    core: Vec<String>,
+    pub core: Vec<String>,
     /// Wait until every voter is serving and has caught up
     #[arg(long)]
-    wait: bool,
-}
-
-impl HealArgs {
-    pub(super) fn into_request(self) -> HealRequest {
-        HealRequest {
-            what: self.what.filter(|what| what != "all"),
-            core: self.core,
-            wait: self.wait,
-        }
-    }
-}
-
-/// Request to heal faults of any kind.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct HealRequest {
-    /// A group such as `net`, or a fault id. `None` means all. A scenario's executor replaces
-    /// `step ID` with the fault of that step.
-    pub what: Option<String>,
-    /// Node selectors. If given, heal only the faults on these nodes and between them.
-    pub core: Vec<String>,
-    /// Respond only when every running voter is serving.
     pub wait: bool,
 }
 

@@ -36,20 +36,9 @@ pub enum LinkCommand {
     /// Change link settings; settings that you omit keep their values
     Set(Box<LinkSetArgs>),
     /// Show link settings and packet counts
-    Show {
-        /// Links to show: n1:n2 (both directions), 'n1>n2' (one direction), n1 (all links to other
-        /// nodes), clients:n1 (external clients) or web:n1 (an application); roles also work
-        /// (default: all except client links)
-        #[arg(value_name = "LINK")]
-        links: Vec<String>,
-    },
+    Show(LinkShowRequest),
     /// Remove all faults from links
-    Reset {
-        /// Links to reset: n1:n2 (both directions), 'n1>n2' (one direction), n1 (all links to other
-        /// nodes), clients:n1 or web:n1; roles also work
-        #[arg(value_name = "LINK", default_value = "all")]
-        links: Vec<String>,
-    },
+    Reset(LinkResetRequest),
 }
 
 /// Arguments of `zklab link set`.
@@ -282,10 +271,12 @@ fn exact_percent(probability: f64) -> String {
     exact.next().unwrap_or_else(|| probability.to_string())
 }
 
-/// Request to remove the fault settings of individual links.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Arguments of `zklab link reset`, which are also its request.
+#[derive(Clone, Debug, Args, Serialize, Deserialize)]
 pub struct LinkResetRequest {
-    /// Link selectors, such as `n1:n2`.
+    /// Links to reset: n1:n2 (both directions), 'n1>n2' (one direction), n1 (all links to other
+    /// nodes), clients:n1 or web:n1; roles also work
+    #[arg(value_name = "LINK", default_value = "all")]
     pub links: Vec<String>,
 }
 
@@ -310,10 +301,13 @@ impl FaultDefinition for LinkResetRequest {
     }
 }
 
-/// Request for the settings and traffic counters of links.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Arguments of `zklab link show`, which are also its request.
+#[derive(Clone, Debug, Args, Serialize, Deserialize)]
 pub struct LinkShowRequest {
-    /// Link selectors, such as `n1:n2`; empty means all links.
+    /// Links to show: n1:n2 (both directions), 'n1>n2' (one direction), n1 (all links to other
+    /// nodes), clients:n1 (external clients) or web:n1 (an application); roles also work
+    /// (default: all except client links)
+    #[arg(value_name = "LINK")]
     pub links: Vec<String>,
 }
 

@@ -110,6 +110,28 @@ impl OwnerArg {
     }
 }
 
+/// Arguments of a process fault, and the option `--owner` that adds to their nodes.
+#[derive(Debug, Args)]
+pub struct WithOwner<Arguments: Args> {
+    #[command(flatten)]
+    owner: OwnerArg,
+    #[command(flatten)]
+    arguments: Arguments,
+}
+
+impl<Arguments: Args> WithOwner<Arguments> {
+    /// Returns the arguments, with the application that the option selects among their `targets`.
+    pub(super) fn resolve(
+        mut self,
+        find_owner: FindOwner<'_>,
+        targets: fn(&mut Arguments) -> &mut Vec<String>,
+    ) -> Result<Arguments, LabError> {
+        let targets = targets(&mut self.arguments);
+        *targets = self.owner.add_to(std::mem::take(targets), find_owner)?;
+        Ok(self.arguments)
+    }
+}
+
 /// Replaces `owner PATH`, or the name `owner` in the other words, by an application.
 #[must_use]
 pub fn substitute(words: &[&str], app: &str) -> Vec<String> {

@@ -20,7 +20,6 @@ use super::definition::{EffectCondition, FaultDefinition, FaultProperties, Requi
 use super::description::{ActionText, server_argument};
 use super::disk::PowerCutOptions;
 use super::options::{JvmOptionsParser, parse_millis, word_to_path};
-use super::owner::{FindOwner, OwnerArg};
 use super::shape::LabShape;
 use super::signal::{self, FailureMode, Termination, parse_failure_mode};
 use super::timer::{FaultDuration, HealTimer};
@@ -30,28 +29,16 @@ use crate::cluster::target::{self, Target};
 use crate::disk::InterceptMode;
 use crate::node::{NamedServer, ServerKind, SettingChanges};
 
-/// Selection of the nodes that a command acts on.
-#[derive(Debug, Args)]
-pub struct NodesArgs {
-    /// Nodes (n1 n2 …) or roles: leader, followers, observers, minority, majority, any,
-    /// any-follower, not-leader, all
-    #[arg(required_unless_present = "owner", value_name = "NODE")]
-    nodes: Vec<String>,
-    #[command(flatten)]
-    owner: OwnerArg,
-}
-
-impl NodesArgs {
-    pub(super) fn selectors(self, find_owner: FindOwner<'_>) -> Result<Vec<String>, LabError> {
-        self.owner.add_to(self.nodes, find_owner)
-    }
-}
+/// Help for the nodes that a command acts on.
+const NODES_HELP: &str = "Nodes (n1 n2 …) or roles: leader, followers, observers, minority, \
+    majority, any, any-follower, not-leader, all";
 
 /// Arguments of `zklab kill`.
 #[derive(Debug, Args)]
 pub struct KillArgs {
-    #[command(flatten)]
-    nodes: NodesArgs,
+    /// Node selectors, such as `n1` or `leader`.
+    #[arg(help = NODES_HELP, required_unless_present = "owner", value_name = "NODE")]
+    pub(super) nodes: Vec<String>,
     /// Signal to send
     #[arg(long, default_value = "KILL", value_name = "NAME")]
     signal: String,
@@ -75,10 +62,10 @@ pub struct KillArgs {
 }
 
 impl KillArgs {
-    pub(super) fn into_request(self, find_owner: FindOwner<'_>) -> Result<KillRequest, LabError> {
+    pub(super) fn into_request(self) -> Result<KillRequest, LabError> {
         Ok(KillRequest {
             signal: fatal_signal(&self.signal)? as i32,
-            nodes: self.nodes.selectors(find_owner)?,
+            nodes: self.nodes,
             restart_after_ms: self.restart_after,
             lose_unsynced: self.lose_unsynced,
             torn: self.torn,
@@ -185,38 +172,17 @@ impl FaultDefinition for KillRequest {
     }
 }
 
-/// Arguments of `zklab stop`.
-#[derive(Debug, Args)]
-pub struct StopArgs {
-    #[command(flatten)]
-    nodes: NodesArgs,
-    /// Restart the nodes after this time
-    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
-    for_ms: Option<u64>,
-    /// Wait until the nodes have restarted and are serving
-    #[arg(long, requires = "for_ms")]
-    wait: bool,
-}
-
-impl StopArgs {
-    pub(super) fn into_request(self, find_owner: FindOwner<'_>) -> Result<StopRequest, LabError> {
-        Ok(StopRequest {
-            nodes: self.nodes.selectors(find_owner)?,
-            for_ms: self.for_ms,
-            wait: self.wait,
-        })
-    }
-}
-
-/// Request to stop nodes gracefully.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Arguments of `zklab stop`, which are also its request.
+#[derive(Clone, Debug, Args, Serialize, Deserialize)]
 pub struct StopRequest {
     /// Node selectors, such as `n1` or `leader`.
+    #[arg(help = NODES_HELP, required_unless_present = "owner", value_name = "NODE")]
     pub nodes: Vec<String>,
-    /// Restart the nodes after this many milliseconds.
+    /// Restart the nodes after this time
+    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
     pub for_ms: Option<u64>,
-    /// Respond only when the nodes have restarted and are serving.
-    #[serde(default)]
+    /// Wait until the nodes have restarted and are serving
+    #[arg(long, requires = "for_ms")]
     pub wait: bool,
 }
 
@@ -242,10 +208,11 @@ impl FaultDefinition for StopRequest {
     }
 }
 
-/// Request to start nodes that are down.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Arguments of `zklab start`, which are also its request.
+#[derive(Clone, Debug, Args, Serialize, Deserialize)]
 pub struct StartRequest {
     /// Node selectors, such as `n1` or `leader`.
+    #[arg(help = NODES_HELP, required_unless_present = "owner", value_name = "NODE")]
     pub nodes: Vec<String>,
 }
 
@@ -267,38 +234,17 @@ impl FaultDefinition for StartRequest {
     }
 }
 
-/// Arguments of `zklab pause`.
-#[derive(Debug, Args)]
-pub struct PauseArgs {
-    #[command(flatten)]
-    nodes: NodesArgs,
-    /// Resume the nodes after this time
-    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
-    for_ms: Option<u64>,
-    /// Wait until the nodes have resumed and are serving
-    #[arg(long, requires = "for_ms")]
-    wait: bool,
-}
-
-impl PauseArgs {
-    pub(super) fn into_request(self, find_owner: FindOwner<'_>) -> Result<PauseRequest, LabError> {
-        Ok(PauseRequest {
-            nodes: self.nodes.selectors(find_owner)?,
-            for_ms: self.for_ms,
-            wait: self.wait,
-        })
-    }
-}
-
-/// Request to pause nodes with SIGSTOP.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Arguments of `zklab pause`, which are also its request.
+#[derive(Clone, Debug, Args, Serialize, Deserialize)]
 pub struct PauseRequest {
     /// Node selectors, such as `n1` or `leader`.
+    #[arg(help = NODES_HELP, required_unless_present = "owner", value_name = "NODE")]
     pub nodes: Vec<String>,
-    /// Resume the nodes after this many milliseconds.
+    /// Resume the nodes after this time
+    #[arg(long = "for", value_parser = parse_millis, value_name = "DURATION")]
     pub for_ms: Option<u64>,
-    /// Respond only when the nodes have resumed and are serving.
-    #[serde(default)]
+    /// Wait until the nodes have resumed and are serving
+    #[arg(long, requires = "for_ms")]
     pub wait: bool,
 }
 
@@ -324,10 +270,11 @@ impl FaultDefinition for PauseRequest {
     }
 }
 
-/// Request to resume paused nodes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Arguments of `zklab resume`, which are also its request.
+#[derive(Clone, Debug, Args, Serialize, Deserialize)]
 pub struct ResumeRequest {
     /// Node selectors, such as `n1` or `leader`.
+    #[arg(help = NODES_HELP, required_unless_present = "owner", value_name = "NODE")]
     pub nodes: Vec<String>,
 }
 
@@ -352,8 +299,9 @@ impl FaultDefinition for ResumeRequest {
 /// Arguments of `zklab restart`.
 #[derive(Debug, Args)]
 pub struct RestartArgs {
-    #[command(flatten)]
-    nodes: NodesArgs,
+    /// Node selectors, such as `n1` or `leader`.
+    #[arg(help = NODES_HELP, required_unless_present = "owner", value_name = "NODE")]
+    pub(super) nodes: Vec<String>,
     /// Restart one node at a time, the leader last, and measure how long writes pause
     #[arg(long)]
     rolling: bool,
@@ -376,10 +324,7 @@ pub struct RestartArgs {
 }
 
 impl RestartArgs {
-    pub(super) fn into_request(
-        self,
-        find_owner: FindOwner<'_>,
-    ) -> Result<RestartRequest, LabError> {
+    pub(super) fn into_request(self) -> Result<RestartRequest, LabError> {
         let server = self
             .server
             .map(|word| NamedServer::or_program(&word_to_path(&word)));
@@ -388,7 +333,7 @@ impl RestartArgs {
         let changes = SettingChanges::parse(&set, &self.unset).map_err(LabError::usage)?;
 
         Ok(RestartRequest {
-            nodes: self.nodes.selectors(find_owner)?,
+            nodes: self.nodes,
             rolling: self.rolling,
             hard: self.hard,
             server,
