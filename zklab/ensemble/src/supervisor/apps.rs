@@ -8,7 +8,8 @@ use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{Exit, LabError};
 use zklab_base::event::FaultKind;
 
-use super::{Lab, lifecycle};
+use super::lab::Lab;
+use super::lifecycle;
 use crate::cluster::target::Target;
 use crate::cluster::{Ensemble, select};
 use crate::fault::action;

@@ -9,13 +9,11 @@ use zklab_base::event::FaultDetails;
 use zklab_base::id::NodeId;
 use zklab_net::relay::spec::is_glob_match;
 
-use super::Lab;
 use super::protocol::UpRequest;
 use crate::cluster::Ensemble;
 use crate::cluster::action_scope::ActionScope;
 pub use crate::cluster::action_scope::RoleSnapshot;
 use crate::fault::label::replace_names;
-use crate::fault::owner::OwnerReport;
 use crate::fault::process::KillRequest;
 use crate::fault::request::FaultRequest;
 use crate::node::EffectiveConfig;
@@ -127,17 +125,6 @@ struct OwnerLookup {
     app: String,
 }
 
-impl Lab {
-    /// Returns the current owner for a pattern of `--owner`, and logs that pattern.
-    pub(super) async fn find_owner(&self, pattern: String) -> Result<OwnerReport, LabError> {
-        let report = self.znode_owners.find(pattern.clone()).await?;
-        if let Ok(app) = report.application(true) {
-            self.commands.record_lookup(pattern, &report.path, app);
-        }
-        Ok(report)
-    }
-}
-
 /// Log of a lab's actions.
 #[derive(Debug)]
 pub(super) struct CommandLog {
@@ -153,7 +140,7 @@ impl CommandLog {
         }
     }
 
-    fn record_lookup(&self, mut pattern: String, path: &str, app: &str) {
+    pub(super) fn record_lookup(&self, mut pattern: String, path: &str, app: &str) {
         let mut entries = self.entries();
         // A command confirms its target by the selected path, which may differ in each run.
         if let Some(last) = entries

@@ -9,8 +9,10 @@ use serde::Serialize;
 use serde_json::Value;
 use zklab_base::error::{ErrorContext, LabError};
 
+use super::connection::{CommandConnection, ProgressSink};
+use super::lab::Lab;
 use super::protocol::{FaultReply, FaultResponse, ProgressMessage};
-use super::{CommandConnection, Lab, ProgressSink, apps, first_use, lifecycle, members};
+use super::{apps, first_use, lifecycle, members, restart};
 use crate::cluster::action_scope::ActionScope;
 use crate::fault::action::ActionReport;
 use crate::fault::client::ClientReply;
@@ -66,7 +68,7 @@ async fn execute(
         FaultRequest::Stop(request) => Action(process::stop(faults, &request).await?),
         FaultRequest::Start(request) => Action(lifecycle::start(lab, &request.nodes).await?),
         FaultRequest::Restart(request) => {
-            Action(lifecycle::restart(lab, &request.nodes, &request, progress).await?)
+            Action(restart::restart(lab, &request.nodes, &request, progress).await?)
         }
         FaultRequest::Pause(request) => {
             Action(process::pause(ensemble, &request.nodes, request.for_ms, request.wait).await?)

@@ -11,7 +11,7 @@ use zklab_base::error::{Exit, LabError};
 use zklab_base::event::FaultKind;
 use zklab_net::relay::TRACE_FILE;
 
-use super::Lab;
+use super::lab::Lab;
 use super::lifecycle::{await_startup, restart_targets};
 use super::protocol::INTERCEPTION_NOTE;
 use crate::cluster::action_scope::ActionScope;

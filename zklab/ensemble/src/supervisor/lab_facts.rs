@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use zklab_base::event::{EventSource, LabEventKind};
 
-use super::Lab;
+use super::lab::Lab;
 use crate::cluster::Ensemble;
 pub use crate::cluster::ServerStart;
 use crate::fault::LinkProfile;

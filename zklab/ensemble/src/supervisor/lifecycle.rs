@@ -1,104 +1,29 @@
 //! Starts and restarts the nodes of a running lab.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 use zklab_base::clock::{ms, now_us};
-use zklab_base::error::{ErrorContext, Exit, LabError, closest_match};
+use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::id::NodeId;
 use zklab_net::links::NamespacePaths;
 use zklab_net::links::programs::ProgramTable;
 
-use super::members::stop_writers_get_pause_ms;
+use super::connection::ProgressSink;
+use super::lab::Lab;
 use super::protocol::{EndpointAccess, ProgressMessage};
-use super::{Lab, ProgressSink};
 use crate::cluster::Ensemble;
 use crate::cluster::action_scope::ActionScope;
-use crate::cluster::status::Status;
 use crate::cluster::target::{self, Target};
 use crate::fault::action::{
     ActionReport, NodeAction, build_action_report, node_action, running_voters, select_nodes,
-    was_leader,
 };
 use crate::fault::context::FaultContext;
 use crate::fault::links::selector::SelectorResolver;
-use crate::fault::process::RestartRequest;
 use crate::fault::signal::{self, Termination};
-use crate::load::writers::ContinuousWriters;
-use crate::node::{NamedServer, ServerKind, Settings, descendants};
-
-impl RestartRequest {
-    /// Returns the program to which a node switches, if it does.
-    fn new_server(&self, lab: &Lab, id: NodeId) -> Result<Option<ServerKind>, LabError> {
-        match (self.named_server, &lab.commands.up.upgrade_to) {
-            (None, _) => Ok(self.server.clone()),
-            (Some(NamedServer::Original), _) => Ok(Some(lab.ensemble.node(id).server)),
-            (Some(NamedServer::Upgrade), Some(server)) => Ok(Some(server.clone())),
-            (Some(NamedServer::Upgrade), None) => ServerKind::find(None).map(Some),
-        }
-    }
-
-    /// Validates the settings that the nodes would have, and returns the warnings about the changes.
-    fn validate(&self, owner: &Lab, nodes: &[NodeId]) -> Result<BTreeSet<String>, LabError> {
-        let lab = &owner.ensemble;
-        let current = Vec::from_iter(nodes.iter().map(|id| lab.edited_settings(&lab.node(*id))));
-        let keys = BTreeSet::from_iter(current.iter().flat_map(Settings::keys));
-        if let Some(key) = self.changes.unset_keys().find(|key| !keys.contains(key)) {
-            let near = closest_match(&key, keys.iter().map(String::as_str));
-            let guess = near.map(|near| format!("; did you mean {near}?"));
-            let guess = guess.unwrap_or_default();
-            let cause =
-                format!("cannot unset {key}: no --set or --jvm has set it for these nodes{guess}");
-            return Err(LabError::usage(cause).hint("nothing was changed"));
-        }
-
-        let mut warnings = BTreeSet::new();
-        if self.changes.is_empty() && self.server.is_none() && self.named_server.is_none() {
-            return Ok(warnings);
-        }
-        for (id, before) in nodes.iter().zip(current) {
-            let mut after = before.clone();
-            self.changes.apply(&mut after);
-
-            let old_server = lab.server_program(*id);
-            let new_server = self.new_server(owner, *id)?;
-            let new_server = new_server.as_ref().unwrap_or(&old_server);
-            after.check_tls_support(new_server)?;
-            let known = before.warnings_for(old_server.has_feed(), lab.spec.tick_ms);
-            let known = known.unwrap_or_default();
-            let found = after.warnings_for(new_server.has_feed(), lab.spec.tick_ms)?;
-            warnings.extend(found.into_iter().filter(|warning| !known.contains(warning)));
-
-            for key in &self.changes.unset {
-                let is_default = after.keys().contains(key);
-                if !is_default && lab.is_set_by_lab(*id, key) {
-                    warnings.insert(format!("the lab needs {key}, and now uses its own value"));
-                }
-            }
-
-            let offered = [lab.spec.settings.opened_ports(), before.opened_ports()].concat();
-            let mut added = after.opened_ports();
-            added.retain(|port| !offered.contains(port) && lab.net.port_forwarder().is_some());
-            warnings.extend(added.into_iter().map(|(name, port)| {
-                format!(
-                    "the new {name} port {port} is reachable only inside the lab; see `zklab exec`"
-                )
-            }));
-        }
-        Ok(warnings)
-    }
-
-    /// Sets the program and the settings with which a node starts next.
-    fn apply(&self, lab: &Lab, id: NodeId) -> Result<(), LabError> {
-        if let Some(server) = self.new_server(lab, id)? {
-            lab.ensemble.set_server_program(id, server);
-        }
-        lab.ensemble.change_settings(id, &self.changes)
-    }
-}
+use crate::node::descendants;
 
 /// Returns how to run a program as a part of the single node or application that the selector
 /// matches. `caller` is the process that will start the program.
@@ -204,7 +129,7 @@ pub async fn start(owner: &Lab, selectors: &[String]) -> Result<ActionReport, La
 
 /// Returns the exit status for nodes that were just started. Each must be running, and must serve
 /// if a quorum is running.
-fn startup_status(lab: &Ensemble, nodes: &[NodeId]) -> Exit {
+pub(super) fn startup_status(lab: &Ensemble, nodes: &[NodeId]) -> Exit {
     let can_serve = running_voters(lab) >= lab.quorum_size();
     let mut views = nodes.iter().map(|id| lab.reported_state(*id));
     if views.all(|view| view.process.is_some() && (view.serving || !can_serve)) {
@@ -233,7 +158,11 @@ pub(super) async fn await_startup(lab: &Ensemble, nodes: &[NodeId]) -> bool {
 }
 
 /// Returns the result for a node that was started at `begin`, and whether it is serving.
-fn start_result_and_is_serving(lab: &Ensemble, id: NodeId, begin: u64) -> (NodeAction, bool) {
+pub(super) fn start_result_and_is_serving(
+    lab: &Ensemble,
+    id: NodeId,
+    begin: u64,
+) -> (NodeAction, bool) {
     let view = lab.reported_state(id);
     let took = ms(view.serving_us.saturating_sub(begin));
     if view.serving {
@@ -251,85 +180,6 @@ fn start_result_and_is_serving(lab: &Ensemble, id: NodeId, begin: u64) -> (NodeA
             false,
         )
     }
-}
-
-/// Stops nodes and starts them again.
-///
-/// # Errors
-/// Fails if a node does not exit or cannot be started. A rolling restart also fails at the first
-/// node that does not serve again, and leaves the rest untouched.
-pub async fn restart(
-    owner: &Lab,
-    selectors: &[String],
-    options: &RestartRequest,
-    progress: &ProgressSink,
-) -> Result<ActionReport, LabError> {
-    let lab = &owner.ensemble;
-    let (mut nodes, status) = select_nodes(lab, selectors).await?;
-    let warnings = Vec::from_iter(options.validate(owner, &nodes)?);
-
-    if !options.rolling {
-        for id in &nodes {
-            options.apply(owner, *id)?;
-        }
-
-        let begin = now_us();
-        restart_targets(&owner.faults, target::from_nodes(&nodes), options.hard).await?;
-        let has_settled = await_startup(lab, &nodes).await;
-
-        let result = |id: &NodeId| start_result_and_is_serving(lab, *id, begin).0;
-        let mut report = build_action_report(lab, "restart", nodes.iter().map(result).collect());
-        report.exit = startup_status(lab, &nodes);
-        report.warnings = warnings;
-        if !has_settled {
-            report.record_timeout(lab, &nodes);
-        }
-        return Ok(report);
-    }
-
-    // Restart the leader last.
-    nodes.sort_by_key(|id| was_leader(&status, *id));
-    let mut report = rolling_restart(owner, &nodes, &status, options, progress).await?;
-    report.warnings.extend(warnings);
-    Ok(report)
-}
-
-async fn rolling_restart(
-    owner: &Lab,
-    nodes: &[NodeId],
-    status: &Status,
-    options: &RestartRequest,
-    progress: &ProgressSink,
-) -> Result<ActionReport, LabError> {
-    let lab = &owner.ensemble;
-    if !status.quorum {
-        return Err(LabError::new(
-            Exit::Missed,
-            "a rolling restart needs a serving quorum, and there is none; nothing was changed",
-        )
-        .hint("`zklab restart all` restarts all nodes at once"));
-    }
-
-    let clients = ContinuousWriters::start(lab);
-    clients
-        .wait_for_first_acks(Instant::now() + lab.response_timeout())
-        .await;
-
-    let mut actions = Vec::new();
-    for id in nodes {
-        // Switch each node only in its turn, so that a failure leaves the remaining ones unchanged.
-        options.apply(owner, *id)?;
-        actions.extend(restart_each(owner, &[*id], status.leader, options.hard, progress).await?);
-    }
-
-    let cause = clients.lockout().map(|lockout| lockout.cause);
-    let mut report = build_action_report(lab, "restart", actions);
-    report.writes_paused_ms = stop_writers_get_pause_ms(clients).await?;
-    if report.writes_paused_ms.is_none() {
-        let cause = cause.as_deref().unwrap_or("no write was acknowledged");
-        (report.warnings).push(format!("the write pause was not measured: {cause}"));
-    }
-    Ok(report)
 }
 
 /// Restarts these nodes one at a time, each after the previous one serves under a leader.

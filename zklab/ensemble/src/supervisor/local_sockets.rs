@@ -13,7 +13,7 @@ use zkd_proto::log;
 use zkd_runtime::local_socket_name;
 use zklab_base::id::NodeId;
 
-use super::Lab;
+use super::lab::Lab;
 use crate::cluster::Ensemble;
 
 /// Offers the sockets of a node until the lab stops.

@@ -11,12 +11,14 @@ mod apps;
 pub mod client;
 pub mod command_log;
 pub mod config_import;
+mod connection;
 pub mod description;
 mod election_results;
 mod faults;
 mod first_use;
 pub mod import;
 pub mod kill_leader;
+mod lab;
 pub mod lab_dir;
 pub mod lab_facts;
 pub mod lifecycle;
@@ -29,6 +31,7 @@ pub mod packet_events;
 pub mod pcap;
 pub mod protocol;
 pub mod reaper;
+mod restart;
 mod start_failure;
 mod startup_logs;
 pub mod up;
@@ -44,90 +47,34 @@ use std::time::Duration;
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::SigSet;
-use serde::Serialize;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncReadExt, BufReader};
+use tokio::net::unix::OwnedReadHalf;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use zkd_proto::log;
-use zklab_base::clock::{ms, now_us};
+use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::{EventSource, LabEventKind};
-use zklab_base::id::NodeId;
 use zklab_net::links::{self, NetKind};
 use zklab_net::probe::open_sockets;
 
-use self::lab_dir::{CleanupList, LabDir, LabLock, RuntimeDir};
+use self::connection::{CommandConnection, ProgressSink};
+use self::lab::{DataRemoval, Lab};
+use self::lab_dir::{CleanupList, LabDir, RuntimeDir};
 use self::owner::OwnerProcess;
 use self::packet_events::PacketObserverState;
-use self::protocol::{
-    AppInfo, DownReport, Frame, LabInfo, NodeInfo, ProgressMessage, Request, UpReport, UpRequest,
-};
+use self::protocol::{Request, UpReport, UpRequest};
 use crate::cluster::status_probe::probe_all_nodes;
 use crate::cluster::{Ensemble, catch_up};
-use crate::fault::LinkProfile;
 use crate::fault::context::FaultContext;
 use crate::fault::network::new_link_fault_set;
 use crate::fault::takeover::add_owner_gaps;
-use crate::node::descendants;
-use crate::node::tls::ClientFiles;
-use crate::observe::imported_znodes::{ClientWrites, ImportedZnodes};
 use crate::observe::stall::StallMeter;
 
 /// Shortest host stall that is recorded as an event.
 const RECORDED_HOST_STALL_MIN: Duration = Duration::from_millis(20);
-
-/// A running lab, with the resources that the supervisor holds for it.
-#[derive(Debug)]
-pub struct Lab {
-    /// The nodes and their network.
-    pub ensemble: Arc<Ensemble>,
-    /// Monitor of host stalls.
-    pub stall: StallMeter,
-    /// The active faults.
-    pub faults: Arc<FaultContext>,
-    /// Observer of the messages between servers.
-    pub wire: Arc<PacketObserverState>,
-    /// The link profile, which supplies the base settings of all links.
-    profile: Option<LinkProfile>,
-    commands: command_log::CommandLog,
-    /// Serializes the adding and removing of nodes.
-    membership_lock: tokio::sync::Mutex<()>,
-    znode_owners: znode_owners::OwnerTracker,
-    /// The imported znodes and the clients' writes to them, if a case will compare them.
-    import: OnceLock<(Arc<ImportedZnodes>, ClientWrites)>,
-    /// The nodes whose directories an earlier lab has kept, whether or not this lab runs them.
-    inherited_nodes: Vec<NodeId>,
-    root: RuntimeDir,
-    dir: LabDir,
-    /// Lock that marks the lab as owned by this process.
-    _lock: LabLock,
-    /// Makes the supervisor exit, after a request has stopped the lab.
-    shutdown: mpsc::Sender<()>,
-}
-
-/// The data that a stopping lab deletes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum DataRemoval {
-    Nothing,
-    /// The directories that this lab has created.
-    Created,
-    /// Also all that earlier labs with its name have kept.
-    Everything,
-}
-
-impl DataRemoval {
-    /// Converts the fields of [`Request::Down`].
-    fn requested(keep_data: bool, is_named_by_user: bool) -> Self {
-        match (keep_data, is_named_by_user) {
-            (true, _) => Self::Nothing,
-            (false, false) => Self::Created,
-            (false, true) => Self::Everything,
-        }
-    }
-}
 
 /// Entry point of the supervisor process. Standard input is the connection to the command that
 /// launched it, and standard output the one to the reaper.
@@ -499,14 +446,6 @@ impl Lab {
         })
     }
 
-    /// Starts a node like [`FaultContext::start`]. Must be called on the main thread.
-    ///
-    /// # Errors
-    /// Fails if the program cannot be started.
-    pub fn start(&self, id: NodeId) -> Result<(), LabError> {
-        self.faults.start(id)
-    }
-
     /// Starts the servers, and last the applications, which may run a `zklab` command at once.
     async fn start_up(
         &self,
@@ -530,102 +469,6 @@ impl Lab {
         fs::set_permissions(&socket, fs::Permissions::from_mode(0o600)).doing(context)?;
         Ok(listener)
     }
-
-    /// Stops the servers and removes the lab's files, except for data that is to be kept.
-    async fn down(&self, removal: DataRemoval) -> Result<DownReport, LabError> {
-        let begin = now_us();
-        let spec = &self.ensemble.spec;
-        let keeps_inherited = removal == DataRemoval::Created && !self.inherited_nodes.is_empty();
-        let keep = removal == DataRemoval::Nothing || spec.keep_data || keeps_inherited;
-
-        self.ensemble.forbid_process_starts();
-        // Paused clients may outlive the lab, and must be resumed.
-        self.ensemble.relay().heal_all().await;
-        self.ensemble.stop_all(keep).await?;
-        descendants::kill_marked_processes(std::process::id(), &spec.data_dir);
-        self.save_cleanup_list(removal)?;
-        self.root.remove(&self.dir)?;
-        // An earlier lab may have kept its data on disk while this one used tmpfs, or the reverse.
-        if removal == DataRemoval::Everything && !keep {
-            self.root.remove_kept_data(&spec.name)?;
-        }
-
-        let has_data = !lab_dir::stored_nodes(&spec.data_dir).is_empty();
-        Ok(DownReport {
-            v: 1,
-            cmd: "down".to_owned(),
-            lab: spec.name.clone(),
-            nodes: self.ensemble.ids().len(),
-            ms: ms(now_us() - begin),
-            kept: (keep && has_data).then(|| spec.data_dir.clone()),
-        })
-    }
-
-    /// Saves the list of what has to be removed with the lab.
-    fn save_cleanup_list(&self, removal: DataRemoval) -> Result<(), LabError> {
-        let spec = &self.ensemble.spec;
-        let mut nodes = self.ensemble.ids();
-        nodes.retain(|node| !self.inherited_nodes.contains(node));
-        if removal == DataRemoval::Everything {
-            nodes.extend(&self.inherited_nodes);
-        }
-
-        self.dir.save_cleanup_list(&CleanupList {
-            data_dir: spec.data_dir.clone(),
-            nodes,
-            keep_data: spec.keep_data || removal == DataRemoval::Nothing,
-            supervisor: std::process::id(),
-        })
-    }
-
-    fn info(&self) -> LabInfo {
-        let ensemble = &self.ensemble;
-        let leader = ensemble.serving_leader().map(|(id, _)| id);
-        LabInfo {
-            v: 1,
-            lab: ensemble.spec.name.clone(),
-            supervisor_pid: std::process::id(),
-            start_us: ensemble.start_us,
-            disks: ensemble.intercept_mode(),
-            clocks: ensemble.spec.follows_clocks,
-            relay: ensemble.relay_info(),
-            tls_files: ClientFiles::of_lab(&ensemble.spec.data_dir),
-            super_user_variable: ensemble.super_user_variable(),
-            apps: ensemble
-                .apps
-                .iter()
-                .map(|app| AppInfo {
-                    name: app.request.name.clone(),
-                    addr: ensemble
-                        .net
-                        .guest(app.place)
-                        .map(|address| address.to_string()),
-                    running: app.state_snapshot().process.is_some(),
-                    restarts: app.restart_delay.get().is_some(),
-                    log: app.log.clone(),
-                })
-                .collect(),
-            nodes: ensemble
-                .nodes()
-                .iter()
-                .map(|node| NodeInfo {
-                    id: node.id,
-                    addr: ensemble.net.client(node.id).to_string(),
-                    secure_addr: ensemble.secure_address(node.id, false),
-                    inside: format!(
-                        "{}:{}",
-                        ensemble.net.address(node.id),
-                        ensemble.net.client_port()
-                    ),
-                    membership: node.membership,
-                    running: ensemble.reported_state(node.id).process.is_some(),
-                    leads: leader == Some(node.id),
-                    log: node.log_file(),
-                    config: node.config_file(),
-                })
-                .collect(),
-        }
-    }
 }
 
 /// Directs the supervisor's log to a file in the lab directory, because it has no terminal.
@@ -638,201 +481,4 @@ fn log_to(dir: &LabDir) -> Result<(), LabError> {
         .with_writer(file)
         .try_init();
     Ok(())
-}
-
-/// The supervisor's end of a connection from a command.
-#[derive(Debug)]
-struct CommandConnection {
-    reader: BufReader<OwnedReadHalf>,
-    /// Queue of a separate writer task, so that progress messages never block on a slow terminal.
-    write_queue: mpsc::UnboundedSender<Outgoing>,
-    /// Completes when the writer task has written all frames.
-    all_frames_written: oneshot::Receiver<()>,
-}
-
-/// Sender of progress messages to a command. Messages are dropped once the command has
-/// disconnected.
-#[derive(Clone, Debug)]
-pub struct ProgressSink(mpsc::UnboundedSender<Outgoing>);
-
-impl ProgressSink {
-    /// Sends a progress message ahead of the final response.
-    pub fn send(&self, message: ProgressMessage) {
-        // Ignore the error: the command may have disconnected.
-        let _ = self.0.send(Frame::News(message).into());
-    }
-}
-
-impl CommandConnection {
-    fn new(stream: UnixStream) -> Self {
-        let (reader, writer) = stream.into_split();
-        let (frames, outgoing) = mpsc::unbounded_channel();
-        let (done, flushed) = oneshot::channel();
-        tokio::spawn(write_frames(writer, outgoing, done));
-        Self {
-            reader: BufReader::new(reader),
-            write_queue: frames,
-            all_frames_written: flushed,
-        }
-    }
-
-    fn progress(&self) -> ProgressSink {
-        ProgressSink(self.write_queue.clone())
-    }
-
-    /// Returns the process id of the command.
-    fn peer_pid(&self) -> Option<u32> {
-        let stream: &UnixStream = self.reader.get_ref().as_ref();
-        stream.peer_cred().ok()?.pid()?.try_into().ok()
-    }
-
-    /// Reads the request. Returns `None` at end of file, or after responding to an invalid request.
-    async fn read_request(&mut self) -> Option<Request> {
-        let mut line = String::new();
-        let count = self.reader.read_line(&mut line).await.unwrap_or(0);
-        if count == 0 {
-            return None;
-        }
-        match serde_json::from_str(&line) {
-            Ok(request) => Some(request),
-            Err(error) => {
-                let failure = LabError::usage(format!("invalid request: {error}")).hint(
-                    "the lab may have been started by another version of zklab; stop it \
-                        with `zklab down`",
-                );
-                let _ = self.write_queue.send(Frame::Failed(failure).into());
-                None
-            }
-        }
-    }
-
-    /// Waits until the command closes its end of the connection.
-    async fn wait_for_disconnect(&mut self) {
-        let mut rest = [0; 64];
-        while matches!(self.reader.read(&mut rest).await, Ok(count) if count > 0) {}
-    }
-
-    /// Sends the final response and waits up to 1 s for it to be written.
-    async fn send_final_response<T: Serialize>(self, result: Result<T, LabError>) {
-        drop(self.respond_and_keep_reader(result).await);
-    }
-
-    /// Like [`Self::send_final_response`], but returns the read half, so that the caller can detect
-    /// a disconnect.
-    async fn respond_and_keep_reader<T: Serialize>(
-        self,
-        result: Result<T, LabError>,
-    ) -> BufReader<OwnedReadHalf> {
-        let frame = match result.and_then(|value| {
-            serde_json::to_value(value).doing(|| "cannot write the result".to_owned())
-        }) {
-            Ok(value) => Frame::Done(value),
-            Err(failure) => Frame::Failed(failure),
-        };
-        let Self {
-            reader,
-            write_queue: frames,
-            all_frames_written: flushed,
-        } = self;
-        let _ = frames.send(frame.into());
-        // Stop the writer explicitly, because progress sinks may still hold senders.
-        let _ = frames.send(Outgoing::End);
-        let _ = tokio::time::timeout(Duration::from_secs(1), flushed).await;
-        reader
-    }
-
-    /// Runs `work` and sends its result like [`Self::send_final_response`], but cancels it if the
-    /// command disconnects.
-    async fn respond_unless_disconnected<T: Serialize>(
-        mut self,
-        work: impl Future<Output = Result<T, LabError>>,
-    ) {
-        let done = tokio::select! {
-            done = work => done,
-            () = self.wait_for_disconnect() => return,
-        };
-        self.send_final_response(done).await;
-    }
-
-    /// Sends raw bytes and waits until they are written. Returns the emptied buffer, or `None` if
-    /// the command has disconnected.
-    async fn send_bytes(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
-        let (sender, written) = oneshot::channel();
-        self.write_queue.send(Outgoing::Bytes(bytes, sender)).ok()?;
-        let mut buffer = written.await.ok()?;
-        buffer.clear();
-        Some(buffer)
-    }
-
-    /// Sends the events after the one numbered `last_seq`.
-    async fn stream_events(mut self, ensemble: &Ensemble, mut last_seq: u64, follow: bool) {
-        let mut changes = ensemble.event_log.subscribe();
-        loop {
-            changes.mark_unchanged();
-            for event in ensemble.event_log.after(last_seq) {
-                last_seq = event.seq;
-                if self.write_queue.send(Frame::Event(event).into()).is_err() {
-                    return;
-                }
-            }
-            if !follow {
-                return self.send_final_response(Ok(last_seq)).await;
-            }
-            tokio::select! {
-                changed = changes.changed() => if changed.is_err() { return },
-                () = self.wait_for_disconnect() => return,
-            }
-        }
-    }
-}
-
-/// Item in a connection's write queue.
-#[derive(Debug)]
-enum Outgoing {
-    /// A frame, written as one JSON line.
-    Frame(Box<Frame>),
-    /// Raw bytes, preceded by a line with their length. The buffer is returned through the channel
-    /// once it is written.
-    Bytes(Vec<u8>, oneshot::Sender<Vec<u8>>),
-    /// Stops the writer task.
-    End,
-}
-
-impl From<Frame> for Outgoing {
-    fn from(frame: Frame) -> Self {
-        Self::Frame(Box::new(frame))
-    }
-}
-
-async fn write_frames(
-    mut writer: OwnedWriteHalf,
-    mut frames: mpsc::UnboundedReceiver<Outgoing>,
-    done: oneshot::Sender<()>,
-) {
-    while let Some(outgoing) = frames.recv().await {
-        let (frame, bytes) = match outgoing {
-            Outgoing::Frame(frame) => (*frame, None),
-            Outgoing::Bytes(bytes, written) => (Frame::Bytes(bytes.len()), Some((bytes, written))),
-            Outgoing::End => break,
-        };
-
-        let Ok(mut line) = serde_json::to_vec(&frame) else {
-            continue;
-        };
-        line.push(b'\n');
-        if writer.write_all(&line).await.is_err() {
-            break;
-        }
-
-        if let Some((bytes, written)) = bytes {
-            if writer.write_all(&bytes).await.is_err() {
-                break;
-            }
-            // Ignore the error: the sending task may have been cancelled.
-            let _ = written.send(bytes);
-        }
-    }
-
-    // Ignore the error: no task may be waiting for the flush.
-    let _ = done.send(());
 }

@@ -14,8 +14,9 @@ use zklab_net::links::capture::{CaptureBatch, CaptureReceiver};
 use zklab_net::links::matrix::HOST_CLIENTS_ENDPOINT;
 use zklab_net::links::pcapng::PcapngWriter;
 
+use super::connection::CommandConnection;
+use super::lab::Lab;
 use super::protocol::{PcapReport, PcapRequest};
-use super::{CommandConnection, Lab};
 use crate::cluster::Ensemble;
 use crate::fault::links::selector::SelectorResolver;
 

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::Lab;
+use super::lab::Lab;
 
 /// Copies the non-empty server logs, with each node's `zoo.cfg`, and returns their directory.
 /// Returns `None` if there are none or the copy fails.

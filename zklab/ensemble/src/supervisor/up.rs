@@ -24,12 +24,14 @@ use zklab_net::probe::login::{Login, is_lockout};
 use zklab_net::probe::readiness::open_probe_session;
 use zklab_net::probe::session::{Session, SessionError};
 
+use super::connection::ProgressSink;
+use super::lab::Lab;
 use super::lab_dir::{DataLocation, RuntimeDir};
 use super::protocol::{
     HexSeed, ImportedData, NodeStateAfterStart, ProgressMessage, StateAfterNodeStart, UpNode,
     UpReport, UpRequest,
 };
-use super::{Lab, ProgressSink, network_setup, start_failure};
+use super::{network_setup, start_failure};
 use crate::cluster::target::network_slot;
 use crate::cluster::{Ensemble, LabSpec, apps};
 use crate::disk::{InterceptMode, free_space as memory};

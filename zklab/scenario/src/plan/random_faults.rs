@@ -37,7 +37,7 @@ pub(crate) fn draw(
         };
         let text = match model.kind.as_str() {
             "link" => draw_link_action(model, &target, prng).into(),
-            _ => action_with_target(model, prng.pick::<String>(&model.do_), &target),
+            _ => action_with_target(&model.kind, prng.pick::<String>(&model.do_), &target),
         };
 
         let is_process = model.kind == "process";

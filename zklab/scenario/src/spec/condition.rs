@@ -1,7 +1,5 @@
 //! Step triggers: another step, an event, or a state of the lab.
 
-use std::collections::HashMap;
-
 use zklab_base::error::LabError;
 use zklab_base::event::{EventSource, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
@@ -10,8 +8,7 @@ use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
 use zklab_ensemble::fault::step;
 use zklab_ensemble::fault::step::StepOptions;
 
-use super::UnresolvedStep;
-use super::reader::{self, Section, Value, bounded_choice};
+use super::reader::{Section, Value, bounded_choice};
 
 /// Kinds of events that a step can wait for.
 pub(crate) const AWAITABLE_EVENTS: [&str; 22] = [
@@ -356,46 +353,6 @@ impl ObservedLab {
             WhenCondition::Wire(_) => false,
         }
     }
-}
-
-/// Rejects steps that wait for each other in a cycle.
-pub(crate) fn reject_cycles(
-    source: &reader::SourceFile,
-    steps: &[UnresolvedStep],
-) -> Result<(), LabError> {
-    let ids = steps.iter().map(|step| step.id.as_str());
-    let index_of: HashMap<&str, usize> = ids.zip(0..).collect();
-    let awaited = |index: usize| match &steps[index] {
-        UnresolvedStep {
-            after: Some(AfterTrigger::Step { id, .. }),
-            ..
-        } => index_of.get(id.as_str()).copied(),
-        // A step without a trigger follows the previous step.
-        UnresolvedStep {
-            after: None,
-            at: None,
-            when: None,
-            ..
-        } => index.checked_sub(1),
-        _ => None,
-    };
-
-    // For each step, the start of the last walk that reached it.
-    let mut reached_from = vec![None; steps.len()];
-    for first in 0..steps.len() {
-        let mut next = Some(first);
-        while let Some(index) = next {
-            match reached_from[index].replace(first) {
-                None => next = awaited(index),
-                Some(walk) if walk == first => {
-                    let what = format!("step {:?} waits for itself", steps[index].id);
-                    return Err(source.error_at_line(steps[index].line, what));
-                }
-                Some(_) => break,
-            }
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

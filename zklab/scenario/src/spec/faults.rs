@@ -6,9 +6,9 @@ use zklab_ensemble::fault::link_settings::random_link_settings;
 use zklab_ensemble::fault::step;
 use zklab_ensemble::fault::step::StepOptions;
 
-use super::action::WrittenAction;
+use super::action::{self, WrittenAction};
+use super::model::RandomFaultSpec;
 use super::reader::{Section, Value, bounded_choice, error_at};
-use super::{RandomFaultSpec, action};
 
 /// Maximum expected number of random faults in one plan, which is held in memory.
 const EXPECTED_RANDOM_FAULTS_MAX: u64 = 1_000_000;
@@ -110,7 +110,8 @@ fn validate_random_fault(
     model: &RandomFaultSpec,
     node_count: u8,
 ) -> Result<(), LabError> {
-    let takes_target = |text: &String| action::action_with_placeholder(model, text) != text.into();
+    let takes_target =
+        |text: &String| action::action_with_placeholder(&model.kind, text) != text.into();
     if let Some(on) = section.get("on")
         && model.kind == "partition"
         && !model.do_.iter().any(takes_target)
@@ -128,7 +129,7 @@ fn validate_random_fault(
     }
 
     for item in section.get("do").iter().flat_map(Value::items) {
-        let text = action::action_with_placeholder(model, &item.text()?);
+        let text = action::action_with_placeholder(&model.kind, &item.text()?);
         for style in model.style.iter().map(Some).chain([None]) {
             let options = StepOptions {
                 style: style.cloned(),

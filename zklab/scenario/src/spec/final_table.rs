@@ -6,8 +6,8 @@ use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::fault::step;
 use zklab_ensemble::fault::step::StepOptions;
 
+use super::model::{FinalCondition, FinalHeal, FinalModel};
 use super::reader::{Section, Value, error_at};
-use super::{FinalCondition, FinalHeal, FinalModel};
 
 pub(super) fn parse_final(top: &Section<'_>, node_count: u8) -> Result<FinalModel, LabError> {
     let mut model = FinalModel {

@@ -20,6 +20,7 @@ pub(crate) mod limit;
 pub(crate) mod limit_table;
 pub(crate) mod limits;
 pub mod matrix;
+mod model;
 pub(crate) mod paths;
 pub(crate) mod private;
 pub(crate) mod reader;
@@ -36,15 +37,17 @@ use std::path::Path;
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
 use zklab_ensemble::fault::step::StepOptions;
-use zklab_ensemble::load::canaries::CanaryConfig;
 use zklab_ensemble::load::{ClientKind, OpMix};
 
-use self::action::{Action, WrittenAction};
+use self::action::{Action, REPEAT_MAX, WrittenAction};
 use self::ast::Table;
-use self::condition::{AfterTrigger, WhenCondition};
+use self::condition::AfterTrigger;
 use self::expect::{EnabledChecks, Expectations};
 pub(crate) use self::lab::LabOverrides;
 pub use self::lab::{LabFlags, LabModel};
+pub use self::model::{
+    FinalCondition, FinalHeal, FinalModel, LoadModel, RandomFaultSpec, UnresolvedStep,
+};
 use self::reader::{Section, SourceFile, Value, bounded_choice};
 
 /// The server setting that a run with applications changes, unless the scenario sets it.
@@ -81,116 +84,6 @@ pub struct Scenario {
     pub expect: Expectations,
     /// The enabled checks.
     pub check: EnabledChecks,
-}
-
-/// The `load` table of a scenario, which defines the workload.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LoadModel {
-    /// Number of clients.
-    pub clients: AmountDistribution,
-    /// Candidate client implementations; the seed picks one.
-    pub via: Vec<ClientKind>,
-    /// Operations per second, summed over all clients.
-    pub rate: AmountDistribution,
-    /// The operations and their weights, such as `set=4,get=1`.
-    pub mix: String,
-    /// The requested session timeout, in microseconds.
-    pub session_timeout: AmountDistribution,
-    /// The clients that measure availability, if the scenario has any.
-    pub(crate) canaries: Option<CanaryConfig>,
-}
-
-/// One step of a scenario, before the seed has resolved its choices.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UnresolvedStep {
-    /// The step's id.
-    pub id: String,
-    /// Line of the step in the scenario file.
-    pub line: usize,
-    /// Names of the applications that the step may refer to.
-    pub apps: Vec<String>,
-    /// Candidate actions; the seed picks one.
-    pub do_: Vec<WrittenAction>,
-    /// For `kill`: candidate failure modes, `process` or `host`.
-    pub as_: Vec<String>,
-    /// For partitions: candidate styles.
-    pub style: Vec<String>,
-    /// Heal the fault after this time.
-    pub for_: Option<AmountDistribution>,
-    /// For `kill`: restart the node after this time.
-    pub restart_after: Option<AmountDistribution>,
-    /// For `exec`: the program's timeout.
-    pub within: Option<AmountDistribution>,
-    /// Earliest start time.
-    pub at: Option<AmountDistribution>,
-    /// The step or event to wait for.
-    pub after: Option<AfterTrigger>,
-    /// The condition to wait for.
-    pub when: Option<WhenCondition>,
-    /// Number of times that the step runs.
-    pub repeat: AmountDistribution,
-    /// Time between two repetitions.
-    pub every: AmountDistribution,
-    /// Whether a failure of the step is ignored.
-    pub optional: bool,
-}
-
-/// Definition of one kind of random faults.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RandomFaultSpec {
-    /// Line of the definition in the scenario file.
-    pub line: usize,
-    /// The kind: `partition`, `process`, `link`, `disk` or `clock`.
-    pub kind: String,
-    /// Candidate actions.
-    pub do_: Vec<String>,
-    /// For partitions: candidate styles.
-    pub style: Vec<String>,
-    /// Candidate node selectors. The default depends on the kind.
-    pub on: Vec<String>,
-    /// Probability of this kind, relative to the others.
-    pub weight: u64,
-    /// How long each fault stays active.
-    pub hold: AmountDistribution,
-    /// For `process`: whether at most a minority of the voters may be down at once.
-    pub keeps_quorum: bool,
-    /// For `link`: the name, unit and range of each link setting.
-    pub settings: Vec<(String, Unit, AmountDistribution)>,
-}
-
-/// The `final` table of a scenario, which defines the convergence phase.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FinalModel {
-    /// The faults to heal first.
-    pub heal: FinalHeal,
-    /// The conditions and actions that follow, in order.
-    pub then: Vec<FinalCondition>,
-}
-
-/// Which faults are healed at the start of the convergence phase.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FinalHeal {
-    /// Heal all faults.
-    All,
-    /// Heal a quorum of nodes that the seed chooses. The other nodes keep their faults.
-    RandomCore,
-    /// Heal only these nodes, which form a quorum.
-    Core(Vec<String>),
-}
-
-/// One condition or action of the convergence phase.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FinalCondition {
-    /// The healed core nodes elect a leader and serve within this many microseconds.
-    CoreServes(u64),
-    /// Heal all remaining faults.
-    HealAll,
-    /// All nodes serve within this many microseconds.
-    AllServe(u64),
-    /// All data trees are equal within this many microseconds.
-    DigestEqual(u64),
-    /// Kill and start all servers, and compare the data trees that they load.
-    Reload,
 }
 
 /// Top-level keys of a scenario.
@@ -232,8 +125,6 @@ pub(crate) const STEP_KEYS: [&str; 21] = [
     "count",
     "zxid",
 ];
-/// Maximum number of times that one step runs.
-const REPEAT_MAX: u64 = 10_000;
 /// The default operation mix of the workload.
 pub(crate) const DEFAULT_MIX: &str =
     "set=4,cas=3,get=3,watch=1,create=1,delete=1,seq=1,ephemeral=1,multi=1,sync=1,move=1";
@@ -362,25 +253,10 @@ impl Scenario {
             let mut samples = fault
                 .do_
                 .iter()
-                .map(|text| action::action_with_placeholder(fault, text));
+                .map(|text| action::action_with_placeholder(&fault.kind, text));
             fault.kind == "link" || samples.any(|text| needs_links(&text, &StepOptions::default()))
         });
         any_step || any_fault || !self.lab.profile.is_empty()
-    }
-}
-
-impl UnresolvedStep {
-    /// Returns representative options for validation: the first of each list and the maximum of
-    /// each range.
-    fn representative_options(&self) -> StepOptions {
-        StepOptions {
-            as_: self.as_.first().cloned(),
-            style: self.style.first().cloned(),
-            for_us: self.for_.as_ref().map(AmountDistribution::largest),
-            restart_after_us: self.restart_after.as_ref().map(AmountDistribution::largest),
-            within_us: self.within.as_ref().map(AmountDistribution::largest),
-            apps: self.apps.clone(),
-        }
     }
 }
 
@@ -490,7 +366,7 @@ fn parse_steps(
             return Err(source.unknown(step.line, "step or event in after", id, &known));
         }
     }
-    condition::reject_cycles(source, &steps)?;
+    step_keys::reject_cycles(source, &steps)?;
     Ok(steps)
 }
 

@@ -2,14 +2,18 @@
 //!
 //! Invariant: a key either has an effect on every action that the step may run, or is rejected.
 
+use std::collections::HashMap;
+
 use zklab_base::error::LabError;
 use zklab_base::event::fault_kind::FaultGroup;
 use zklab_ensemble::fault::heal::{HealRequest, is_heal_target};
 use zklab_ensemble::fault::request::FaultRequest;
 
 use super::action::{Action, WrittenAction};
+use super::condition::AfterTrigger;
+use super::model::UnresolvedStep;
 use super::reader::{Section, SourceFile, Value, error_at};
-use super::{UnresolvedStep, paths, private};
+use super::{paths, private};
 
 /// The keys that are options of an action, each with its keyword in the action's text.
 const OPTION_KEYS: [(&str, &str); 11] = [
@@ -172,6 +176,43 @@ fn injects_one_network_fault(step: &UnresolvedStep) -> bool {
         ))
     };
     step.repeat.largest() == 1 && candidate_actions(step).all(is_network_fault)
+}
+
+/// Rejects steps that wait for each other in a cycle.
+pub(super) fn reject_cycles(source: &SourceFile, steps: &[UnresolvedStep]) -> Result<(), LabError> {
+    let ids = steps.iter().map(|step| step.id.as_str());
+    let index_of: HashMap<&str, usize> = ids.zip(0..).collect();
+    let awaited = |index: usize| match &steps[index] {
+        UnresolvedStep {
+            after: Some(AfterTrigger::Step { id, .. }),
+            ..
+        } => index_of.get(id.as_str()).copied(),
+        // A step without a trigger follows the previous step.
+        UnresolvedStep {
+            after: None,
+            at: None,
+            when: None,
+            ..
+        } => index.checked_sub(1),
+        _ => None,
+    };
+
+    // For each step, the start of the last walk that reached it.
+    let mut reached_from = vec![None; steps.len()];
+    for first in 0..steps.len() {
+        let mut next = Some(first);
+        while let Some(index) = next {
+            match reached_from[index].replace(first) {
+                None => next = awaited(index),
+                Some(walk) if walk == first => {
+                    let what = format!("step {:?} waits for itself", steps[index].id);
+                    return Err(source.error_at_line(steps[index].line, what));
+                }
+                Some(_) => break,
+            }
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use zklab_base::clock::to_unix_ms;
 use zklab_base::event::owner::{OwnerChange, OwnerChangeCause, ZnodeOwner};
+use zklab_base::time_text::format_time_of_day;
 use zklab_net::relay::HexSessionId;
 use zklab_net::relay::owners::{first_owned, sequence_number};
 
 use crate::observe::ownership::is_selected;
-use crate::supervisor::kill_leader::format_utc_time_of_day;
 
 /// Number of followed paths from which on only named ones are added.
 const FOLLOWED_MAX: usize = 1000;
@@ -252,7 +253,7 @@ impl OwnerTable {
                     previous: previous.map(ZnodeOwner::name),
                     owner,
                     cause,
-                    at: format_utc_time_of_day(at_us),
+                    at: format_time_of_day(to_unix_ms(at_us)),
                 };
                 if self.followed.contains(&path) {
                     self.changes.push((at_us, change.clone()));

@@ -6,8 +6,7 @@ use zklab_base::error::LabError;
 use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::fault::step::parse_leader_kills;
 
-use super::WrittenAction;
-use crate::spec::REPEAT_MAX;
+use super::{REPEAT_MAX, WrittenAction};
 
 /// Time after which a `kill-leader` step with `restart` or `times` restarts the node.
 const LEADER_RESTART_DELAY: Duration = Duration::from_secs(1);

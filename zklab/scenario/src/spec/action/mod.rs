@@ -23,6 +23,9 @@ const EXEC_PREFIX: &str = "exec ";
 /// The verb of the actions that only wait.
 const WAIT: &str = "wait";
 
+/// Maximum number of times that one step runs.
+pub(super) const REPEAT_MAX: u64 = 10_000;
+
 /// What a step does.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {

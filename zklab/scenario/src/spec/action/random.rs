@@ -1,21 +1,16 @@
 //! Writes the action of a random fault.
 
 use super::WrittenAction;
-use crate::spec::RandomFaultSpec;
 
 /// Returns the action with a placeholder target, for validation.
-pub(crate) fn action_with_placeholder(model: &RandomFaultSpec, text: &str) -> WrittenAction {
+pub(crate) fn action_with_placeholder(kind: &str, text: &str) -> WrittenAction {
     let target = if text == "one-way" { "leader>n1" } else { "n1" };
-    action_with_target(model, text, target)
+    action_with_target(kind, text, target)
 }
 
-/// Combines an action with its target node or link into the text of a step.
-pub(crate) fn action_with_target(
-    model: &RandomFaultSpec,
-    text: &str,
-    target: &str,
-) -> WrittenAction {
-    WrittenAction(match (model.kind.as_str(), text.split_once(' ')) {
+/// Combines the action of a random fault of this kind with its target node or link.
+pub(crate) fn action_with_target(kind: &str, text: &str, target: &str) -> WrittenAction {
+    WrittenAction(match (kind, text.split_once(' ')) {
         ("process", Some((verb, rest))) => format!("{verb} {target} {rest}"),
         ("process", None) => format!("{text} {target}"),
         ("partition", _) if text == "one-way" => {
