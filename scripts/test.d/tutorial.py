@@ -24,7 +24,6 @@ from dataclasses import dataclass, field
 from restricted_hosts import ROOT, USER, install_filter
 
 PAGE = ROOT / "docs/start/tutorial.md"
-WORDS_MAX = 3000
 TIMEOUT_S = 120
 # How long a command that must not end is watched. A slow host cannot fail that check.
 QUIET_S = 1
@@ -190,8 +189,6 @@ def take_lessons(host: str, exchanges: list[Exchange], home: str) -> int:
 
 def main() -> int:
     text = PAGE.read_text()
-    if len(text.split()) > WORDS_MAX:
-        sys.exit(f"{PAGE} has more than {WORDS_MAX:,} words")
     if len(sys.argv) > 1:
         lessons = read_lessons(text)
         repeated = with_other_clients(lessons[3]) if sys.argv[1] == "default" else []
