@@ -46,7 +46,8 @@ const CRATES: [(&str, &str); 16] = [
     ),
     (
         "zklab/scenario",
-        "spec plan artifacts chaos_mesh verdict from_lab runner sweep",
+        "spec plan artifacts verdict from_lab observe program workload kubernetes lab case executor \
+         apptest runner",
     ),
     ("zklab/testing", "select"),
     ("zklab", "supported analysis report cli command main"),

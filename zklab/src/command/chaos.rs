@@ -183,7 +183,7 @@ impl RoundSource {
                 case(plan, servers.clone(), args.lab.net_or_auto())
             }
             Self::RunningLab(lab, scenario) => {
-                lab.case(Plan::from_scenario(scenario, seed)?, STALL_LIMIT_US)
+                Case::on_existing_lab(lab, Plan::from_scenario(scenario, seed)?, STALL_LIMIT_US)
             }
         }
     }

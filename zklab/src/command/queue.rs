@@ -158,8 +158,7 @@ mod tests {
             net: NetKind::Loopback,
             folder: PathBuf::new(),
             stall_limit_us: 0,
-            on: None,
-            subject: None,
+            place: zklab_scenario::Place::New,
             lab_options: None,
             progress: zklab_scenario::CaseProgress::default(),
         }

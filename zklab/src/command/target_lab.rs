@@ -62,16 +62,16 @@ pub(super) fn abort(case: &Case) {
 /// Deletes the workload's znodes if the case ran on an existing lab.
 pub(super) fn delete_workload_znodes(case: &Case) {
     let root = case
-        .on
-        .as_ref()
-        .and_then(|guest| Some((guest, workload_root(case)?)));
-    let Some((guest, root)) = root else { return };
-    let addresses =
-        call_supervisor::<LabInfo>(&guest.name, &Request::Info).and_then(|info| info.addresses());
+        .place
+        .existing()
+        .and_then(|existing| Some((existing, workload_root(case)?)));
+    let Some((existing, root)) = root else { return };
+    let addresses = call_supervisor::<LabInfo>(&existing.name, &Request::Info)
+        .and_then(|info| info.addresses());
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
-    let login = super::lab_login(&guest.name).unwrap_or_default();
+    let login = super::lab_login(&existing.name).unwrap_or_default();
     let access = Arc::new(ConnectionSettings::of_lab(&login));
 
     // If the lab has no quorum, the znodes remain.
@@ -79,7 +79,7 @@ pub(super) fn delete_workload_znodes(case: &Case) {
         runtime.block_on(async {
             let mut client = SubtreeClient::new(&addresses, &access, Prng::new(0));
             if !client.delete(&root).await {
-                let lab = &guest.name;
+                let lab = &existing.name;
                 let _ = writeln!(
                     io::stderr(),
                     "warning: znodes are left; run `zklab -L {lab} cli deleteall {root}`"

@@ -198,6 +198,15 @@ pub fn is_heal_target(word: &str) -> bool {
         || number.is_some_and(|number| number.parse::<u64>().is_ok())
 }
 
+/// Returns the test for the kinds of faults that `heal` selects, or `None` if it names one fault.
+pub fn heal_kind_filter(what: Option<&str>) -> Option<impl Fn(FaultKind) -> bool> {
+    let group = match what {
+        None | Some("all") => None,
+        Some(name) => Some(FaultGroup::from_name(name)?),
+    };
+    Some(move |kind: FaultKind| group.is_none_or(|group| kind.group() == group))
+}
+
 fn no_such_fault(lab: &Ensemble, id: &str) -> LabError {
     let active: Vec<String> = lab
         .active_faults()

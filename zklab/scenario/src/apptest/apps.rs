@@ -13,17 +13,16 @@ use zklab_ensemble::node::process::ExitReason;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::traffic::count_noun;
 
-use super::options::TestOptions;
-use super::reconnects;
+use super::{AppTest, reconnects};
 use crate::artifacts::RunDir;
 use crate::artifacts::applications::ApplicationRecord;
 use crate::artifacts::record::ProgramResult;
+use crate::case::Case;
 use crate::executor::Executor;
 use crate::executor::effect::StepAttempt;
 use crate::lab::Lab;
 use crate::plan::Plan;
 use crate::program;
-use crate::runner::Case;
 use crate::spec::expect::APPLICATION_PREFIX;
 use crate::spec::private;
 
@@ -66,7 +65,7 @@ pub(crate) fn save_logs_and_record_crashes(
 
 /// Starts the applications of a new lab that has first elected the node in `lab.leader`.
 pub(crate) async fn start_deferred(lab: &Lab, plan: &Plan) -> Result<(), LabError> {
-    if plan.lab.setup.leader.is_none() || plan.lab.setup.apps.is_empty() || lab.existing.is_some() {
+    if plan.lab.setup.leader.is_none() || plan.lab.setup.apps.is_empty() {
         return Ok(());
     }
     let start = Request::Fault(FaultRequest::Start(StartRequest {
@@ -79,12 +78,12 @@ pub(crate) async fn start_deferred(lab: &Lab, plan: &Plan) -> Result<(), LabErro
 pub(crate) fn record(
     executor: &Executor,
     case: &Case,
-    options: &TestOptions,
+    test: Option<&AppTest>,
     info: &LabInfo,
     events: &[LabEvent],
 ) -> ApplicationRecord {
     let mut notes = restart_notes(&case.plan, info, events);
-    notes.extend(reconnects::note(case, options, info));
+    notes.extend(reconnects::note(case, test, info));
     let takeovers = executor.records().takeovers.clone();
     ApplicationRecord { takeovers, notes }
 }

@@ -2,12 +2,11 @@
 //! directly, and faults are injected for as long as it runs.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::ExitStatusExt;
-use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,20 +20,20 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
-use zklab_base::time_text::format_ms;
 use zklab_ensemble::node::process::ExitReason;
 use zklab_ensemble::node::secrets::HIDDEN;
-use zklab_ensemble::supervisor::protocol::{HexSeed, LabInfo, UpRequest};
+use zklab_ensemble::supervisor::protocol::{HexSeed, LabInfo, Request};
 
-use super::options::TestOptions;
+use super::AppTest;
 use super::rotation::FaultInjector;
-use super::service::UnreachedFaults;
 use crate::artifacts::output::OutputRecorder;
 use crate::artifacts::record::ProgramResult;
+use crate::artifacts::unreached::UnreachedFaults;
 use crate::artifacts::{RunDir, output};
 use crate::executor::Executor;
 use crate::plan::{Plan, PlannedStep};
-use crate::program::{ProgramRunner, signal_group};
+use crate::program::shell::shell_join;
+use crate::program::{ProgramRunner, describe_timeout, signal_group};
 use crate::spec::Scenario;
 
 /// Time between the termination signal and SIGKILL. It is short, because the sender may kill zklab
@@ -42,8 +41,6 @@ use crate::spec::Scenario;
 const SIGTERM_GRACE: Duration = Duration::from_secs(5);
 /// Time that a workload gets to exit after the last fault.
 const WORKLOAD_STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Variable that names the [`ScratchDir`].
-const SCRATCH_VARIABLE: &str = "ZKLAB_CASE_DIR";
 /// Timeout of a command that has none; effectively infinite.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 
@@ -71,38 +68,6 @@ pub(crate) struct CommandOutcome {
     pub(crate) is_interrupted: bool,
 }
 
-/// Empty directory for the files of one run of the command. Dropping it removes the directory.
-#[derive(Debug)]
-pub(crate) struct ScratchDir(PathBuf);
-
-impl ScratchDir {
-    pub(crate) fn create(path: &Path) -> Result<Self, LabError> {
-        let path = fs::create_dir_all(path).and_then(|()| std::path::absolute(path));
-        path.map(Self)
-            .doing(|| "cannot create a directory for the command".to_owned())
-    }
-
-    /// Passes the directory to the programs that zklab runs.
-    pub(crate) fn pass_to_programs(&self, programs: &mut ProgramRunner) {
-        programs.set_variable(SCRATCH_VARIABLE, self.0.display().to_string());
-    }
-
-    /// Passes the directory to the applications that a lab runs.
-    pub(crate) fn pass_to_apps(&self, request: &mut UpRequest) {
-        let dir = shell_join(&[self.0.clone().into()]);
-        for app in &mut request.lab.setup.apps {
-            app.command = format!("export {SCRATCH_VARIABLE}={dir}; {}", app.command);
-        }
-    }
-}
-
-impl Drop for ScratchDir {
-    fn drop(&mut self) {
-        // Ignore the error: leftover files are harmless.
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
 /// Waits until the service is ready, runs the command, and injects faults until it exits: those of
 /// the rotation if there is one, and otherwise rounds of the plan's steps. For a service, the first
 /// round is completed even if the command exits earlier. If the service does not become ready, the
@@ -112,14 +77,14 @@ impl Drop for ScratchDir {
 /// Fails if the command cannot be started.
 pub(crate) async fn run_with_faults(
     executor: &Arc<Executor>,
-    command: &UserCommand,
-    options: &TestOptions,
-    info: &LabInfo,
+    test: &AppTest,
     run_dir: &RunDir,
 ) -> Result<CommandOutcome, LabError> {
+    let info = &executor.lab.call(Request::Info).await?;
+    let command = &test.command;
     let mut signals = Signals::listen()?;
     let unready = tokio::select! {
-        ready = options.service.await_ready(executor, "readiness") => ready.err().map(|attempt| *attempt),
+        ready = test.service.await_ready(executor, "readiness") => ready.err().map(|attempt| *attempt),
         _ = signals.next() => {
             executor.programs.kill_leftovers();
             return Err(LabError::new(Exit::Interrupted, "interrupted before the command started"));
@@ -139,15 +104,15 @@ pub(crate) async fn run_with_faults(
     let is_recorded = (command.record_output(&mut process, &mut recorder))
         .doing(|| "cannot record the command's output".to_owned())?;
 
-    let mut faults = FaultTask::start(executor, command, options, info).await;
+    let mut faults = FaultTask::start(executor, test, info).await;
     let mut outcome = command
-        .run(process, executor, &mut signals, options.is_single_round)
+        .run(process, executor, &mut signals, test.is_single_round)
         .await;
 
     let mut is_completed = false;
     if let Ok(outcome) = &mut outcome
         && outcome.result.ok
-        && options.service.has_service(executor)
+        && test.service.has_service(executor)
     {
         tokio::select! {
             () = faults.complete_round() => is_completed = true,
@@ -180,17 +145,12 @@ struct FaultTask {
 }
 
 impl FaultTask {
-    async fn start(
-        executor: &Arc<Executor>,
-        command: &UserCommand,
-        options: &TestOptions,
-        info: &LabInfo,
-    ) -> Self {
+    async fn start(executor: &Arc<Executor>, test: &AppTest, info: &LabInfo) -> Self {
         let is_completing = watch::Sender::default();
         let (round_end, has_run_a_round) = watch::channel(false);
         let executor = Arc::clone(executor);
 
-        let task = match options.rotation.as_ref().zip(info.relay.as_ref()) {
+        let task = match test.rotation.as_ref().zip(info.relay.as_ref()) {
             Some((rotation, relay)) => {
                 let apps = info.apps.iter().map(|app| app.name.clone()).collect();
                 let request = is_completing.subscribe();
@@ -202,14 +162,14 @@ impl FaultTask {
                     Some(unreached)
                 })
             }
-            None if options.is_single_round => tokio::spawn(async move {
+            None if test.is_single_round => tokio::spawn(async move {
                 executor.run_plan().await;
                 executor.request_stop();
                 drop(round_end);
                 None
             }),
             None => {
-                let steps_of_round = command.round_step_generator(&executor.plan);
+                let steps_of_round = test.command.round_step_generator(&executor.plan);
                 let next = move |number| {
                     let steps = steps_of_round(number);
                     round_end.send_replace(number > 0 || steps.is_empty());
@@ -398,21 +358,6 @@ impl UserCommand {
     }
 }
 
-/// Joins arguments into a shell command line, with quotes where necessary.
-#[must_use]
-pub fn shell_join(words: &[OsString]) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@%+".contains(c);
-    let words = words.iter().map(|word| {
-        let word = word.to_string_lossy();
-        if !word.is_empty() && word.chars().all(is_plain) {
-            word.into_owned()
-        } else {
-            format!("'{}'", word.replace('\'', r"'\''"))
-        }
-    });
-    words.collect::<Vec<_>>().join(" ")
-}
-
 /// Returns true if SIGTERM ended a process, or a shell or JVM reports that it did.
 fn is_from_sigterm(status: ExitStatus) -> bool {
     let number = Signal::SIGTERM as i32;
@@ -510,11 +455,6 @@ impl Signals {
 /// Returns true if this process ignores the signal.
 fn is_ignored(signal: Signal) -> bool {
     zklab_base::process_stat::is_signal_ignored(signal as i32)
-}
-
-/// Describes the end of a program that was stopped at its time limit.
-pub(crate) fn describe_timeout(limit: Duration) -> String {
-    format!("timed out after {}", format_ms(limit.as_secs_f64() * 1e3))
 }
 
 #[cfg(test)]

@@ -9,22 +9,22 @@ use zklab_ensemble::fault::owner::OWNER;
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::supervisor::protocol::{LabInfo, UpRequest};
 
-use super::options::TestOptions;
+use super::AppTest;
 use super::rotation::ApplicationFault;
+use crate::case::Case;
 use crate::plan::PlannedStep;
-use crate::runner::Case;
 use crate::spec::LEADER_GAP_KEY as KEY;
 
 /// Returns true if the case tests a user's program with faults that may replace the leader, and
 /// the user has not chosen a value. The rotation's `election` disconnects the clients itself.
-fn is_needed(case: &Case, options: Option<&TestOptions>) -> bool {
+fn is_needed(case: &Case, test: Option<&AppTest>) -> bool {
     let plan = &case.plan;
-    let has_faults = match options.and_then(|options| options.rotation.as_ref()) {
+    let has_faults = match test.and_then(|test| test.rotation.as_ref()) {
         Some(rotation) => rotation.faults.contains(&ApplicationFault::KillLeader),
         None => plan.steps.iter().any(may_hit_leader),
     };
     has_faults
-        && (case.subject.is_some() || !plan.lab.setup.apps.is_empty())
+        && (test.is_some() || !plan.lab.setup.apps.is_empty())
         && plan.total_nodes() > 1
         && case.servers.server.has_feed()
         && plan
@@ -52,18 +52,18 @@ fn may_hit_leader(step: &PlannedStep) -> bool {
 }
 
 /// Adds the setting to the request that starts the case's lab, if the case needs it.
-pub(crate) fn configure(case: &Case, options: Option<&TestOptions>, request: &mut UpRequest) {
-    if is_needed(case, options) {
+pub(crate) fn configure(case: &Case, test: Option<&AppTest>, request: &mut UpRequest) {
+    if is_needed(case, test) {
         (request.lab.setup.settings.config).push((KEY.to_owned(), "0".to_owned()));
     }
 }
 
 /// Returns the note that the setting was added, or that an existing lab lacks it.
-pub(crate) fn note(case: &Case, options: &TestOptions, info: &LabInfo) -> Option<String> {
-    if !is_needed(case, Some(options)) {
+pub(crate) fn note(case: &Case, test: Option<&AppTest>, info: &LabInfo) -> Option<String> {
+    if !is_needed(case, test) {
         return None;
     }
-    if case.on.is_none() {
+    if case.place.is_new() {
         return Some(format!(
             "the servers ran with {KEY}=0, so an election disconnects all clients, as on Apache; \
              --set or lab.set overrides that"

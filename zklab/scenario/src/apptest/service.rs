@@ -1,67 +1,24 @@
 //! The checks of a long-running service, before and after the faults of `zklab test`.
 
-use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
-use zklab_base::error::LabError;
 use zklab_ensemble::fault::step::StepOptions;
 use zklab_ensemble::node::secrets::conceal_command;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
-use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
 
 use super::apps::first_crash;
 use super::rotation::call_step;
-use crate::artifacts::RunDir;
 use crate::artifacts::record::ProgramResult;
 use crate::executor::Executor;
 use crate::program::ProgramRunner;
 
 /// Name of the verification in [`ProgramResult::step`].
 pub const VERIFICATION: &str = "verification";
-/// Name of the file with the [`UnreachedFaults`] in a run directory.
-const UNREACHED_FILE: &str = "unreached-faults.json";
 /// Default time limit of each check.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Pause between two attempts of the readiness command.
 const RETRY_INTERVAL: Duration = Duration::from_millis(300);
-
-/// The names of the chosen faults that a service never met, by application.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct UnreachedFaults(BTreeMap<String, Vec<String>>);
-
-impl UnreachedFaults {
-    /// Reads the list from a run directory. It is empty unless the run tested a service.
-    pub fn read(dir: &Path) -> Self {
-        let text = std::fs::read(dir.join(UNREACHED_FILE)).unwrap_or_default();
-        serde_json::from_slice(&text).unwrap_or_default()
-    }
-
-    /// Describes the faults as a sentence for the user, unless there are none.
-    pub fn describe(&self) -> Option<String> {
-        let clauses = self.0.iter().map(|(app, faults)| match app.as_str() {
-            OTHER_CLIENTS_APP_NAME => format!("{} did not reach the service", faults.join(", ")),
-            _ => format!("{} did not reach the application {app}", faults.join(", ")),
-        });
-        (!self.0.is_empty()).then(|| {
-            format!(
-                "{}; a fault needs a connected client, and drop-response a write (--faults selects \
-                 the faults)",
-                Vec::from_iter(clauses).join("; ")
-            )
-        })
-    }
-
-    pub(crate) fn add(&mut self, app: String, fault: &str) {
-        self.0.entry(app).or_default().push(fault.to_owned());
-    }
-
-    pub(crate) fn save(&self, run_dir: &RunDir) -> Result<(), LabError> {
-        run_dir.write_json(UNREACHED_FILE, self)
-    }
-}
 
 /// The shell commands that check a service.
 #[derive(Clone, Debug, Default)]
@@ -79,7 +36,7 @@ impl ServiceChecks {
     /// application nor an existing lab, the command itself is under test.
     pub(super) fn has_service(&self, executor: &Executor) -> bool {
         let has_other_clients =
-            !executor.plan.lab.setup.apps.is_empty() || executor.lab.existing.is_some();
+            !executor.plan.lab.setup.apps.is_empty() || executor.lab.existing().is_some();
         self.ready.is_some() || self.verify.is_some() && has_other_clients
     }
 
@@ -160,7 +117,7 @@ async fn exited_app(executor: &Executor) -> Option<String> {
     let lab = &executor.lab;
     let mut apps = lab.call::<LabInfo>(Request::Info).await.ok()?.apps;
     apps.retain(|app| !app.restarts);
-    let is_none_left = lab.existing.is_none() && apps.iter().all(|app| !app.running);
+    let is_none_left = lab.existing().is_none() && apps.iter().all(|app| !app.running);
     let mut names = apps.into_iter().map(|app| app.name);
     names.find(|name| is_none_left || lab.events.with(|all| first_crash(name, all).is_some()))
 }

@@ -107,9 +107,23 @@ pub(crate) struct RunSetup {
     pub(crate) has_step_commands: bool,
     /// Whether the run was one of `zklab test`.
     pub(crate) has_test_command: bool,
+    /// What `zklab test` demanded of the application's traffic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) test_policy: Option<TestPolicy>,
     /// Whether the case started its lab from imported data.
     #[serde(default)]
     pub(crate) has_imported_data: bool,
+}
+
+/// The options of `zklab test` that affect its verdict.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct TestPolicy {
+    /// Whether a traffic warning, or a fault that did not reach the application, prevents a pass.
+    pub is_strict: bool,
+    /// Whether the run was meant to have faults.
+    pub expects_faults: bool,
+    /// Whether the command is only the workload of a service.
+    pub is_service: bool,
 }
 
 /// Reason why a run has no writers.

@@ -21,7 +21,10 @@ pub mod record;
 pub mod recovery;
 mod saved_plan;
 pub mod saved_record;
+pub mod source;
+pub mod summary;
 pub mod timestamp;
+pub(crate) mod unreached;
 pub mod upgrade;
 pub(crate) mod write_pauses;
 

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use zklab_ensemble::supervisor::protocol::HexSeed;
 
 use super::record::RunRecord;
+use super::source::RunSource;
 
 /// Number of a scenario's cases that reports list one by one if they have not started. The number
 /// of seeds has no limit.
@@ -55,7 +56,7 @@ impl PlannedScenario {
             let server = &self.servers[(index % width) as usize];
             runs.push(RunRecord {
                 name: self.name.clone(),
-                file: self.file.clone(),
+                file: RunSource::Scenario(self.file.clone()),
                 seed: HexSeed(self.first_seed.0.wrapping_add(index / width)),
                 server: server.server.clone(),
                 server_word: server.server_word.clone(),

@@ -336,7 +336,7 @@ mod tests {
         let run = RunData::read(dir.path()).unwrap().run;
         assert_eq!(run.verdict, crate::Verdict::Interrupted);
         assert_eq!(
-            (run.name, run.file),
+            (run.name, run.file.as_str().to_owned()),
             ("b".to_owned(), "a/b.toml".to_owned())
         );
         assert_eq!((run.seed.0, run.lab_start_us), (0x8f_21c0, 70));

@@ -1,4 +1,4 @@
-//! The records that a run writes: `run.json`, `summary.json`, and the lines of `schedule.ndjson`
+//! The records that a run writes: `run.json`, and the lines of `schedule.ndjson`
 //! and `samples.ndjson`.
 
 use std::collections::BTreeMap;
@@ -14,18 +14,11 @@ use zklab_ensemble::supervisor::protocol::HexSeed;
 use super::applications::ApplicationRecord;
 use super::checksums::FileChecksum;
 use super::omission::Omission;
-use super::planned::PlannedScenario;
 use super::recovery::Recovery;
-use super::saved_record;
+use super::source::RunSource;
 use crate::spec::action::WrittenAction;
 use crate::spec::expect::ExpectationResult;
 use crate::spec::{checks, matrix};
-
-/// Value of `file` in the `run.json` of a sweep's case.
-pub(crate) const SWEEP_FILE_PLACEHOLDER: &str = "(sweep)";
-
-/// Value of `file` in the report of a running lab, which has no scenario and no verdict.
-pub const LIVE_FILE_PLACEHOLDER: &str = "(running lab)";
 
 /// Result of a case.
 #[derive(
@@ -113,8 +106,9 @@ impl Verdict {
 pub struct CheckResult {
     /// Name of the rule.
     pub rule: String,
-    /// `pass`, `fail` or `skipped`.
-    pub verdict: String,
+    /// Whether the check ran, and what it found.
+    #[serde(rename = "verdict")]
+    pub status: CheckStatus,
     /// Number of instances that were checked.
     pub count: u64,
     /// How long the checker took, in milliseconds.
@@ -134,14 +128,17 @@ pub(crate) const NO_CASES: &str = "the history has no case for it";
 /// The `net` value of a run on a cluster.
 pub const KUBERNETES_NETWORK: &str = "kubernetes";
 
-/// Typed value of [`CheckResult::verdict`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Outcome of one check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+#[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
 pub enum CheckStatus {
     /// The check found no violation.
     Pass,
     /// The check found a violation.
     Fail,
-    /// The check did not run.
+    /// The check did not run. An unknown value in a saved run counts as this one.
+    #[serde(other)]
     Skipped,
 }
 
@@ -150,15 +147,6 @@ impl CheckStatus {
     pub(crate) fn pass_if(has_passed: bool) -> Self {
         if has_passed { Self::Pass } else { Self::Fail }
     }
-
-    /// Returns the value in `run.json`.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Pass => "pass",
-            Self::Fail => "fail",
-            Self::Skipped => "skipped",
-        }
-    }
 }
 
 impl CheckResult {
@@ -166,7 +154,7 @@ impl CheckResult {
     pub(crate) fn skipped(rule: &str, why: &str) -> Self {
         Self {
             rule: rule.to_owned(),
-            verdict: CheckStatus::Skipped.name().to_owned(),
+            status: CheckStatus::Skipped,
             count: 0,
             ms: 0.0,
             message: why.to_owned(),
@@ -177,23 +165,15 @@ impl CheckResult {
     /// Returns the result of a check that examined `count` cases.
     pub(crate) fn performed(rule: &str, count: usize, violation: Option<String>) -> Self {
         Self {
-            verdict: CheckStatus::pass_if(violation.is_none()).name().to_owned(),
+            status: CheckStatus::pass_if(violation.is_none()),
             count: count as u64,
             ..Self::skipped(rule, &violation.unwrap_or_default())
         }
     }
 
-    /// Returns the check's status. An unknown value in a saved run counts as skipped.
-    pub fn status(&self) -> CheckStatus {
-        let mut performed = [CheckStatus::Pass, CheckStatus::Fail].into_iter();
-        performed
-            .find(|status| status.name() == self.verdict)
-            .unwrap_or(CheckStatus::Skipped)
-    }
-
     /// Returns true if the check found a violation.
     pub fn has_failed(&self) -> bool {
-        self.status() == CheckStatus::Fail
+        self.status == CheckStatus::Fail
     }
 
     /// Returns true if the check applies to the run but could not be performed. This is for results
@@ -201,7 +181,7 @@ impl CheckResult {
     pub fn is_incomplete(&self) -> bool {
         let applies = ![EXISTING_LAB_SKIP_REASON, LOGS_STAY_IN_CLUSTER, NO_CASES]
             .contains(&self.message.as_str());
-        self.status() == CheckStatus::Skipped && applies
+        self.status == CheckStatus::Skipped && applies
     }
 }
 
@@ -288,8 +268,8 @@ pub struct RunRecord {
     pub v: u32,
     /// The scenario's name.
     pub name: String,
-    /// Path of the scenario file.
-    pub file: String,
+    /// The scenario file, or what stands in its place.
+    pub file: RunSource,
     /// The seed that determined all random choices.
     pub seed: HexSeed,
     /// Start time of the run, in UTC.
@@ -425,11 +405,11 @@ impl RunRecord {
 
     /// Returns true for the report of a running lab.
     pub fn is_live(&self) -> bool {
-        self.file == LIVE_FILE_PLACEHOLDER
+        self.file == RunSource::RunningLab
     }
 
     pub(super) fn is_of_sweep(&self) -> bool {
-        self.file == SWEEP_FILE_PLACEHOLDER
+        self.file == RunSource::Sweep
     }
 
     /// Returns the seed in hexadecimal, or nothing for a running lab.
@@ -516,8 +496,9 @@ impl RunRecord {
     /// `leader-kill-loop/8f21c0`.
     #[must_use]
     pub fn label(&self) -> String {
-        let file = matrix::split_selection(&self.file).map_or(&*self.file, |(file, _)| file);
-        let variant = &self.file[file.len()..];
+        let selection = self.file.as_str();
+        let file = matrix::split_selection(selection).map_or(selection, |(file, _)| file);
+        let variant = &selection[file.len()..];
         let stem = std::path::Path::new(file).file_stem().map_or_else(
             || self.name.clone(),
             |stem| stem.to_string_lossy().into_owned(),
@@ -575,63 +556,6 @@ pub struct Sample {
     pub sessions: Option<u64>,
 }
 
-/// The cases of one command and their results so far, as saved in `summary.json`. Each case is in
-/// `cases`, is in `unfinished_cases`, or has not started.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Summary {
-    /// Version of this format, 1.
-    pub v: u32,
-    /// The cases that `zklab run` has resolved at its start.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub planned: Vec<PlannedScenario>,
-    /// What the arguments left out, and what the options overrode.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub notes: Vec<String>,
-    /// The value of `--inconclusive-as`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub inconclusive_as: Option<String>,
-    /// The record of each finished case, without its checks, its account and its checksums.
-    #[serde(deserialize_with = "saved_record::deserialize_all")]
-    pub cases: Vec<RunRecord>,
-    /// The records of the cases that are running, or were cut short without a failure.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[serde(deserialize_with = "saved_record::deserialize_all")]
-    pub unfinished_cases: Vec<RunRecord>,
-    /// The note of each find that `--accept` has accepted, by the `folder` of its record.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub accepted: BTreeMap<String, String>,
-    /// Number of cases that passed.
-    pub passed: usize,
-    /// Number of cases that failed.
-    pub failed: usize,
-    /// Number of cases without a verdict: inconclusive ones, and those that the host cannot run.
-    pub skipped: usize,
-    /// Number of cases that were not run because the time budget was used up.
-    pub left_out: usize,
-    /// Number of the `unfinished_cases`.
-    pub unfinished: usize,
-    /// Number of planned cases that have not started, including those in `left_out`.
-    pub not_started: u64,
-    /// Number of attempts that `--retries` has added.
-    pub retries: usize,
-    /// Total duration, in milliseconds.
-    pub ms: f64,
-    /// Whether the command has not reached its end: it was interrupted or killed, or still runs.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub interrupted: bool,
-}
-
-impl Summary {
-    /// Splits `skipped` into the cases that the host cannot run and the inconclusive ones.
-    pub fn unsupported_and_inconclusive(&self) -> (usize, usize) {
-        let unsupported = self.cases.iter().filter(|case| case.is_unsupported());
-        // With `--inconclusive-as fail`, both kinds count as failed.
-        let unsupported = unsupported.count().min(self.skipped);
-        (unsupported, self.skipped - unsupported)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -640,7 +564,7 @@ mod tests {
     fn label_has_the_subdirectory() {
         let label = |file: &str, name: &str| {
             let run = RunRecord {
-                file: file.to_owned(),
+                file: RunSource::Scenario(file.to_owned()),
                 name: name.to_owned(),
                 ..RunRecord::default()
             };

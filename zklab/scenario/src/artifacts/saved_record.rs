@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 use zklab_base::error::{Exit, LabError};
 
 use super::record::RunRecord;
+use super::source::RunSource;
 use super::{output, upgrade};
 
 /// The record of a saved run, as far as it can be read.
@@ -135,7 +136,7 @@ fn reconstruct(dir: &Path) -> RunRecord {
 
     RunRecord {
         name: name.unwrap_or_default().to_owned(),
-        file: file.to_owned(),
+        file: RunSource::Scenario(file.to_owned()),
         seed: seed.parse().unwrap_or_default(),
         lab_start_us: header["start_us"].as_u64().unwrap_or_default(),
         message: "the run was interrupted before a verdict was reached".to_owned(),

@@ -4,8 +4,8 @@
 use zklab_ensemble::disk::InterceptMode;
 use zklab_ensemble::supervisor::protocol::UpRequest;
 
+use super::Case;
 use crate::plan::{Plan, random_faults};
-use crate::runner::Case;
 
 const KEY: &str = "preAllocSize";
 /// The value that the lab chooses, in KiB.
@@ -21,7 +21,7 @@ fn is_needed(case: &Case) -> bool {
         .chain(&settings.jvm)
         .any(|text| text.contains(KEY));
 
-    has_scripted_full_disk(&case.plan) && case.on.is_none() && !is_chosen
+    has_scripted_full_disk(&case.plan) && case.place.existing().is_none() && !is_chosen
 }
 
 /// Random faults do not count: they would stop one server after another, and restart none.

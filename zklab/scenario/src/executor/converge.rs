@@ -16,14 +16,13 @@ use zklab_ensemble::fault::process::{PauseRequest, RestartRequest, ResumeRequest
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::node::SettingChanges;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
-use zklab_net::probe::login::Login;
 use zklab_net::probe::readiness;
 
 use super::Executor;
 use crate::artifacts::account::RELOAD_ACTION;
 use crate::artifacts::facts::{Convergence, FinalWait, TreeComparison, WaitEnd};
 use crate::artifacts::record::ScheduleLine;
-use crate::observe::tree_diff;
+use crate::observe::trees;
 use crate::spec::{FinalCondition, FinalHeal};
 use crate::verdict::exits;
 
@@ -57,7 +56,7 @@ impl Executor {
         let _delay = reloads.then(|| self.load.delay_final_read());
         match &self.plan.heal {
             // An existing lab is always restored completely.
-            FinalHeal::Core(nodes) if self.lab.existing.is_none() => {
+            FinalHeal::Core(nodes) if self.lab.existing().is_none() => {
                 result.nodes_healed_first = Some(self.heal_core(nodes).await)
             }
             _ => self.recover(&mut result).await,
@@ -128,13 +127,12 @@ impl Executor {
             result.trees = self.compare_trees(None).await;
         }
 
-        let is_own = self.lab.existing.is_none() && self.lab.cluster.is_none();
         // A restart could repair a server, and so hide what went wrong.
         let has_failed = result.is_unrecovered()
             || matches!(result.trees, TreeComparison::Different(..))
             || self.records().has_failed_probe
             || !self.crashed_nodes().is_empty();
-        if has_failed || !is_own {
+        if has_failed || !self.lab.is_own() {
             return;
         }
 
@@ -188,13 +186,13 @@ impl Executor {
 
     /// Restores an existing lab to its initial state. Does nothing for the case's own lab.
     pub(crate) async fn restore_existing_lab(&self) {
-        if self.lab.existing.is_some() {
+        if self.lab.existing().is_some() {
             self.heal_and_revive().await;
         }
     }
 
     async fn heal_and_revive(&self) {
-        let Some(existing) = &self.lab.existing else {
+        let Some(existing) = self.lab.existing() else {
             self.heal(Vec::new()).await;
             return self.revive_nodes(None).await;
         };
@@ -388,7 +386,7 @@ impl Executor {
     /// only if it has a quorum and has caught up, so it shows as much as a status.
     async fn all_accept_sessions(&self, only: Option<&[NodeId]>) -> bool {
         // The addresses of pods are out of this process's reach.
-        if self.lab.cluster.is_some() {
+        if self.lab.cluster().is_some() {
             return false;
         }
         let Ok(mut info) = self.lab.call::<LabInfo>(Request::Info).await else {
@@ -483,9 +481,9 @@ impl Executor {
     }
 
     async fn compare(&self, status: &Status) -> Option<TreeComparison> {
-        match &self.lab.cluster {
+        match self.lab.cluster() {
             Some(cluster) => cluster.compare_trees(status).await,
-            None => compare(status, "/", &self.lab.login()).await,
+            None => trees::compare(status, "/", &self.lab.login()).await,
         }
     }
 
@@ -493,7 +491,7 @@ impl Executor {
     async fn pause_apps(&self, status: &Status) {
         let running = status.apps.iter().filter(|app| app.state == "running");
         let nodes: Vec<String> = running.map(|app| app.name.clone()).collect();
-        if !nodes.is_empty() && self.lab.existing.is_none() {
+        if !nodes.is_empty() && self.lab.existing().is_none() {
             let text = format!("pause {}", nodes.join(" "));
             let pause = FaultRequest::Pause(PauseRequest {
                 nodes,
@@ -527,22 +525,6 @@ fn retain_comparable_nodes(status: &mut Status, required: &[NodeId]) -> bool {
     is_complete
 }
 
-/// Compares the nodes' data trees. Returns `None` unless they are at the same zxid. Reads no
-/// znodes but `root` and its descendants.
-pub(crate) async fn compare(status: &Status, root: &str, login: &Login) -> Option<TreeComparison> {
-    if let [only] = &status.nodes[..] {
-        return Some(TreeComparison::Equal(only.zxid?, 1));
-    }
-    if !all_report_digest(status) {
-        return tree_diff::compare_by_reading(status, root, login).await;
-    }
-    let mut trees = compare_digests(status)?;
-    if let TreeComparison::Different(_, _, znodes) = &mut trees {
-        *znodes = tree_diff::find_differences(status, root, login).await;
-    }
-    Some(trees)
-}
-
 /// Returns true if the nodes serve under one leader and have reached `goal`. Sets `goal` to the
 /// leader's epoch and zxid when a leader is first observed.
 fn has_converged(status: &Status, nodes: &[NodeId], goal: &mut Option<(i64, HexZxid)>) -> bool {
@@ -567,39 +549,4 @@ fn has_converged(status: &Status, nodes: &[NodeId], goal: &mut Option<(i64, HexZ
                 && (node.is_leader() == (node.id == leader.id))
                 && node.zxid.map_or(node.is_leader(), |zxid| zxid >= wanted)
         })
-}
-
-/// Returns true if every serving node reports a digest of its data tree.
-fn all_report_digest(status: &Status) -> bool {
-    let mut serving = status
-        .nodes
-        .iter()
-        .filter(|node| node.state == NodeState::Serving);
-    serving.all(|node| node.digest.is_some())
-}
-
-/// Compares the reported digests. Returns `None` unless at least two nodes serve and all are at the
-/// same zxid.
-fn compare_digests(status: &Status) -> Option<TreeComparison> {
-    let digests: Vec<_> = status
-        .nodes
-        .iter()
-        .filter(|node| node.state == NodeState::Serving)
-        .filter_map(|node| Some((node.id, node.digest.as_ref()?)))
-        .collect();
-    let zxid = digests.first()?.1.zxid;
-    if digests.len() < 2 || digests.iter().any(|(_, digest)| digest.zxid != zxid) {
-        return None;
-    }
-    let first = &digests[0].1.value;
-    Some(
-        if digests.iter().all(|(_, digest)| digest.value == *first) {
-            TreeComparison::Equal(zxid, digests.len())
-        } else {
-            let by_node = digests
-                .iter()
-                .map(|(id, digest)| format!("{id} {}", digest.value));
-            TreeComparison::Different(zxid, by_node.collect(), Vec::new())
-        },
-    )
 }

@@ -2,16 +2,17 @@
 //! workload runs.
 
 pub(crate) mod canaries;
-pub(crate) mod converge;
+mod converge;
 pub(crate) mod effect;
-pub(crate) mod labels;
-pub(crate) mod last_faults;
-pub(crate) mod message;
-pub(crate) mod monitoring;
-pub(crate) mod owners;
-pub(crate) mod probes;
-pub(crate) mod rehearsal;
-pub(crate) mod takeovers;
+mod facts;
+mod labels;
+mod last_faults;
+mod message;
+mod monitoring;
+mod owners;
+mod probes;
+mod rehearsal;
+mod takeovers;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -70,11 +71,11 @@ pub(crate) struct Executor {
     /// The addresses at which the workload reaches the nodes.
     pub(crate) addresses: Vec<(NodeId, SocketAddr)>,
     /// The writers and the lock holders, unless the clients run in a cluster.
-    pub(super) monitors: Option<Monitors>,
+    monitors: Option<Monitors>,
     /// The meter of the servers' waits for a CPU, unless they run in a cluster.
     pub(crate) cpu_meter: Option<CpuWaitMeter>,
     /// The record of the monitors' and the canaries' sessions.
-    pub(super) sessions: SessionRecorder,
+    sessions: SessionRecorder,
     /// The length of each server log of an existing lab before the run.
     pub(crate) earlier_log_lengths: HashMap<NodeId, usize>,
     /// Launcher of the user's programs.
@@ -136,9 +137,9 @@ pub(crate) struct ExecutionRecords {
     /// The id of the network fault that each step has injected, by step id.
     fault_ids: HashMap<String, String>,
     /// Whether an outage has already failed the case.
-    pub(super) have_writes_failed: bool,
+    have_writes_failed: bool,
     /// Whether a probe has already failed the case.
-    pub(super) has_failed_probe: bool,
+    has_failed_probe: bool,
     /// Number of steps that are running their action or their program.
     running_step_count: usize,
     /// When a step last ended its action or its program, on the event timeline.
@@ -156,7 +157,7 @@ impl Executor {
         programs: ProgramRunner,
         facts: RunFacts,
     ) -> Self {
-        let earlier = lab.nodes.iter().filter(|_| lab.existing.is_some());
+        let earlier = lab.nodes.iter().filter(|_| lab.existing().is_some());
         Self {
             begin_us: lab.timeline_now_us(),
             addresses: Vec::new(),
@@ -184,7 +185,7 @@ impl Executor {
     }
 
     /// Returns the times that the servers' configuration allows them.
-    pub(super) fn allowed(&self) -> Allowance {
+    fn allowed(&self) -> Allowance {
         Allowance::of_run(&self.records().facts)
     }
 
@@ -268,7 +269,7 @@ impl Executor {
         }
     }
 
-    pub(super) fn cpu_waits_us(&self) -> Vec<(u64, u64)> {
+    fn cpu_waits_us(&self) -> Vec<(u64, u64)> {
         self.cpu_meter
             .as_ref()
             .map_or_else(Vec::new, CpuWaitMeter::waits_us)
@@ -281,7 +282,7 @@ impl Executor {
     }
 
     /// Returns true if `timeout` has passed since `begin_us`, not counting lost time.
-    pub(super) fn has_timed_out(&self, begin_us: u64, timeout: Duration) -> bool {
+    fn has_timed_out(&self, begin_us: u64, timeout: Duration) -> bool {
         let period = begin_us..self.lab.timeline_now_us();
         let is_over = |lost_us| Duration::from_micros(period.end - begin_us - lost_us) >= timeout;
         Duration::from_micros(period.end - begin_us) >= timeout.saturating_add(EXTENSION_MAX)
@@ -294,13 +295,13 @@ impl Executor {
 
     /// Like [`Self::has_timed_out`], but the time starts again whenever a server has loaded more of
     /// its data.
-    pub(super) async fn has_stalled(&self, begin_us: u64, timeout: Duration) -> bool {
+    async fn has_stalled(&self, begin_us: u64, timeout: Duration) -> bool {
         self.has_timed_out(begin_us, timeout)
             && self.has_timed_out(begin_us.max(self.lab.last_loading_us().await), timeout)
     }
 
     /// Returns `timeout` as it suits the lab, or the time of a failover if that is longer.
-    pub(super) fn at_least_failover(&self, timeout: Duration) -> Duration {
+    fn at_least_failover(&self, timeout: Duration) -> Duration {
         let failover = Duration::from_micros(self.allowed().failover_us);
         self.lab.scale_timeout(timeout).max(failover)
     }
@@ -363,7 +364,7 @@ impl Executor {
     }
 
     /// Adds an executed action to the case's progress.
-    pub(super) fn show(&self, line: &ScheduleLine) {
+    fn show(&self, line: &ScheduleLine) {
         let text = match (line.ok, line.do_.command()) {
             (true, None) if line.do_.is_wait() => return,
             (true, None) => line.resolved.to_string(),
@@ -526,7 +527,7 @@ impl Executor {
     }
 
     /// Returns the nodes that are down after an exit that no fault explains.
-    pub(super) fn crashed_nodes(&self) -> Vec<NodeId> {
+    pub(crate) fn crashed_nodes(&self) -> Vec<NodeId> {
         let server_log = |node| self.lab.server_log(node);
         (self.lab.events).with(|events| exits::crashed_nodes(events, &server_log))
     }
@@ -616,7 +617,7 @@ impl Executor {
         parsed: &ParsedStep,
     ) -> (ScheduleLine, ObservedEffect) {
         let due_us = self.lab.timeline_now_us();
-        if let Some(cluster) = &self.lab.cluster {
+        if let Some(cluster) = self.lab.cluster() {
             cluster.await_returning_nodes().await;
         }
 
@@ -653,12 +654,11 @@ impl Executor {
                         ok: true,
                         text: summary.text,
                     };
-                    let effect = match &self.lab.cluster {
-                        Some(cluster) => {
-                            cluster.check_injection_delay(step, (due_us, t_us), summary.effect)
-                        }
-                        None => summary.effect,
-                    };
+                    let is_certain = summary.effect == ObservedEffect::Certain;
+                    let lateness = self.lab.cluster().and_then(|cluster| {
+                        cluster.check_injection_delay(step, (due_us, t_us), is_certain)
+                    });
+                    let effect = lateness.map_or(summary.effect, ObservedEffect::Partial);
                     return (line, effect);
                 }
                 Err(failure) if is_transient(&failure) && self.may_retry(step, first_us).await => {
@@ -698,7 +698,7 @@ impl Executor {
 
     /// Sends a step's request once. On an existing lab, the request leaves earlier faults alone.
     async fn send(&self, parsed: &ParsedStep) -> Result<StepSummary, LabError> {
-        let request = match &self.lab.existing {
+        let request = match self.lab.existing() {
             None => ScopedRequest::Send(Box::new(parsed.request.clone())),
             Some(existing) => {
                 existing.restrict_to_own_faults(&parsed.request, &self.lab.status().await?)?

@@ -191,7 +191,7 @@ impl Executor {
 
     /// Returns true if the lab may have clients that outlive the run's own programs.
     pub(super) fn has_contenders(&self) -> bool {
-        !self.plan.lab.setup.apps.is_empty() || self.lab.existing.is_some()
+        !self.plan.lab.setup.apps.is_empty() || self.lab.existing().is_some()
     }
 
     /// Records the takeovers and the gaps after the final heal, which began at `heal_us`.

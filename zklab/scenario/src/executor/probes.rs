@@ -70,11 +70,7 @@ impl Executor {
 
     /// Returns the servers that must accept the workload's clients.
     async fn servers_to_probe(&self) -> Vec<(NodeId, SocketAddr)> {
-        let had_faults = self
-            .lab
-            .existing
-            .as_ref()
-            .is_some_and(|lab| lab.had_faults());
+        let had_faults = self.lab.existing().is_some_and(|lab| lab.had_faults());
         if !self.plan.check.is_on(checks::AVAILABILITY) || had_faults {
             return Vec::new();
         }

@@ -77,7 +77,7 @@ impl Executor {
                 || self.is_awaited(one) && contended.any(|(pattern, _)| is_about(pattern, one))
         };
         let may_have_standby = self.plan.lab.setup.apps.len() > 1
-            || self.lab.existing.is_some()
+            || self.lab.existing().is_some()
             || !self.limits.times_by_path(TAKEOVER_MAX).is_empty();
         while may_have_standby && self.takeovers().await.iter().any(is_awaited) {
             sleep(POLL_INTERVAL).await;

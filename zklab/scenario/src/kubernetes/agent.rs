@@ -33,9 +33,9 @@ use super::protocol::{
 };
 use super::runtime;
 use crate::artifacts::facts::TreeComparison;
-use crate::executor::converge;
 use crate::observe::host_monitor::HostMonitor;
-use crate::runner::LOAD_MAX;
+use crate::observe::trees;
+use crate::workload::LOAD_MAX;
 
 /// Hidden subcommand of the agent. Its argument is `serve`, or `wait` for the Job's main process.
 pub const AGENT: &str = "__kubernetes-agent";
@@ -346,7 +346,7 @@ impl Agent {
         for node in &mut status.nodes {
             node.addr = addresses.get(node.id.index())?.to_string();
         }
-        converge::compare(&status, &workload_root()?, &Login::default()).await
+        trees::compare(&status, &workload_root()?, &Login::default()).await
     }
 
     async fn delete_znodes(&self) -> Result<(), LabError> {

@@ -11,7 +11,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 use zklab_base::error::{ErrorContext, LabError};
 
-use crate::apptest::command::shell_join;
+use crate::program::shell::shell_join;
 
 /// Time after which a `kubectl` command is killed. It exceeds every `--timeout` that is passed.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);

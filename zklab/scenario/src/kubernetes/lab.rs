@@ -17,7 +17,7 @@ use zklab_ensemble::cluster::faults::Fault as ActiveFault;
 use zklab_ensemble::cluster::select;
 use zklab_ensemble::cluster::status::Status;
 use zklab_ensemble::fault::amount::Unit;
-use zklab_ensemble::fault::heal::{HealReport, HealRequest};
+use zklab_ensemble::fault::heal::{HealReport, HealRequest, heal_kind_filter};
 use zklab_ensemble::fault::process::{KillRequest, RestartRequest, StartRequest, StopRequest};
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::load::LoadHandle;
@@ -33,9 +33,7 @@ use super::state::{ClusterState, StartedContainer};
 use super::support::unsupported;
 use super::target::ClusterTarget;
 use crate::artifacts::facts::TreeComparison;
-use crate::executor::effect::ObservedEffect;
-use crate::lab::ReceivedEvents;
-use crate::lab::existing::heal_kind_filter;
+use crate::observe::events::ReceivedEvents;
 use crate::plan::{Plan, PlannedStep, StepTrigger};
 use crate::spec::condition::WhenCondition;
 
@@ -58,7 +56,7 @@ pub(crate) struct ClusterLab {
     pub(super) agent: AgentClient,
     pub(super) state: watch::Sender<ClusterState>,
     /// Mirror of the workload's progress, and its stop request.
-    pub(super) workload: LoadHandle,
+    pub(crate) workload: LoadHandle,
     /// Locked while a step terminates servers.
     pub(super) outage_lock: Mutex<()>,
     pub(crate) events: Arc<ReceivedEvents>,
@@ -150,17 +148,18 @@ impl ClusterLab {
     /// A step that follows its event by more than a tick has not tested what the scenario
     /// specifies.
     ///
-    /// The step's triggers fired at `due_us`, and its request was sent at `sent_us`.
+    /// The step's triggers fired at `due_us`, and its request was sent at `sent_us`. Returns why
+    /// an effect that `is_certain` counts only in part, if it does.
     pub(crate) fn check_injection_delay(
         &self,
         step: &PlannedStep,
         (due_us, sent_us): (u64, u64),
-        effect: ObservedEffect,
-    ) -> ObservedEffect {
+        is_certain: bool,
+    ) -> Option<String> {
         let follows_event = match (&step.when, &step.after) {
             (Some(WhenCondition::Event { .. }), _) | (_, Some(StepTrigger::Event(..))) => true,
             (Some(WhenCondition::State { .. } | WhenCondition::Quorum(_)), _) => false,
-            _ => return effect,
+            _ => return None,
         };
 
         let injected_us = self.events.with(|events| {
@@ -171,19 +170,15 @@ impl ClusterLab {
         let delay_us = injected_us.saturating_sub(due_us);
         let delay = Unit::Time.render(delay_us / 1000 * 1000);
 
-        if follows_event
-            && delay_us > self.plan.lab.tick_us
-            && !step.optional
-            && effect == ObservedEffect::Certain
-        {
-            return ObservedEffect::Partial(format!(
+        if follows_event && delay_us > self.plan.lab.tick_us && !step.optional && is_certain {
+            return Some(format!(
                 "it took effect {delay} after its trigger, which is more than a tick"
             ));
         }
 
         let note = format!("step {} took effect {delay} after its trigger", step.id);
         self.update(|state| state.note_difference(note));
-        effect
+        None
     }
 
     /// Compares the nodes' data trees. Returns `None` unless they are at the same zxid.
@@ -191,6 +186,11 @@ impl ClusterLab {
         let request = AgentRequest::CompareTrees(Box::new(status.clone()));
         let response = self.agent.call_and_wait(request).await;
         response.map_err(|error| self.record_error(error)).ok()?
+    }
+
+    /// Returns the start of the event timeline on the Job's clock, which the history's times use.
+    pub(crate) fn start_on_job_clock_us(&self) -> u64 {
+        self.agent.to_agent_time(self.start_us)
     }
 
     /// Executes a request as a lab's supervisor would.

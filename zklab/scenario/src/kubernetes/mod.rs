@@ -25,7 +25,8 @@ mod kubectl;
 mod lab;
 mod outage;
 mod protocol;
-pub(crate) mod run;
+mod record;
+mod run;
 mod state;
 mod support;
 mod target;
@@ -37,6 +38,7 @@ use zklab_base::error::{ErrorContext, LabError};
 pub use self::agent::{AGENT, run_agent};
 pub use self::cleanup::{CLEANUP_WATCHDOG, run_cleanup_watchdog};
 pub(crate) use self::lab::ClusterLab;
+pub(crate) use self::run::ClusterRun;
 pub use self::target::{ClusterTarget, TargetOptions};
 
 /// Returns a single-threaded runtime for `kubectl` processes and clients.

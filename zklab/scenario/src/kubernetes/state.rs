@@ -19,7 +19,7 @@ use super::protocol::{PodAddress, ProbeReport};
 use super::target::{ClusterTarget, is_deleted};
 use super::{elements, text};
 use crate::artifacts::record::KUBERNETES_NETWORK;
-use crate::lab::ReceivedEvents;
+use crate::observe::events::ReceivedEvents;
 
 /// Process id that is reported for every server: that of a container's first process.
 const SERVER_PID: u32 = 1;

@@ -15,7 +15,7 @@ use zklab_ensemble::node::ServerKind;
 use super::chaos_mesh::KubernetesTarget;
 use super::kubectl::Kubectl;
 use super::{cleanup, elements, kubectl, runtime, text};
-use crate::runner::ServerSelection;
+use crate::plan::servers::ServerSelection;
 
 /// The `tickTime` of the container images, and the default of most charts.
 const DEFAULT_TICK: Duration = Duration::from_secs(2);
@@ -291,7 +291,7 @@ impl ClusterTarget {
         format!("zklab-{}", self.layout.stateful_set)
     }
 
-    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> + use<> {
         let indexes: Range<usize> = 0..self.replicas.into();
         indexes.map(NodeId::from_index)
     }

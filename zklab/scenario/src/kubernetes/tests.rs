@@ -17,7 +17,7 @@ use super::kubectl::Kubectl;
 use super::protocol::ProbeReport;
 use super::state::{ClusterState, assumed_status};
 use super::target::{ClusterTarget, TargetOptions, lab_image};
-use crate::lab::ReceivedEvents;
+use crate::observe::events::ReceivedEvents;
 use crate::spec::limit_table::Limit;
 use crate::verdict::exits::unexpected_exit;
 use crate::{Plan, Scenario};

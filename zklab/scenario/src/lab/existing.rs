@@ -4,14 +4,13 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use zklab_base::error::{Exit, LabError};
-use zklab_base::event::fault_kind::FaultGroup;
 use zklab_base::event::{FaultKind, LabEvent, LabEventKind};
 use zklab_base::id::{NodeId, VotingRole};
 use zklab_ensemble::cluster::select;
 use zklab_ensemble::cluster::status::{FaultStatus, NodeState, Status};
 use zklab_ensemble::disk::InterceptMode;
 use zklab_ensemble::fault::amount::AmountDistribution;
-use zklab_ensemble::fault::heal::HealRequest;
+use zklab_ensemble::fault::heal::{HealRequest, heal_kind_filter};
 use zklab_ensemble::fault::process::{
     KillRequest, PauseRequest, RestartRequest, ResumeRequest, StartRequest, StopRequest,
 };
@@ -23,7 +22,7 @@ use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::links::NetKind;
 
 use crate::plan::Plan;
-use crate::runner::{Case, CaseProgress, ServerSelection};
+use crate::plan::servers::ServerSelection;
 use crate::spec::Scenario;
 
 /// An already running lab, and its state before the run.
@@ -117,25 +116,6 @@ impl ExistingLab {
         lab.observers = AmountDistribution::fixed(u64::from(self.observers));
         lab.net = self.net;
         lab.profile.clear();
-    }
-
-    /// Builds the case that runs a plan on this lab.
-    ///
-    /// # Errors
-    /// Fails like [`Self::check_support`].
-    pub fn case(&self, plan: Plan, stall_limit_us: u64) -> Result<Case, LabError> {
-        self.check_support(&plan)?;
-        Ok(Case {
-            plan,
-            servers: self.servers(),
-            net: self.net,
-            folder: PathBuf::new(),
-            stall_limit_us,
-            on: Some(self.clone()),
-            subject: None,
-            lab_options: Some(Vec::new()),
-            progress: CaseProgress::default(),
-        })
     }
 
     /// Returns the lab's kind of server, which selects the expectations. The paths in it are empty.
@@ -327,15 +307,6 @@ pub(crate) fn heal_request(id: &str) -> Request {
         core: Vec::new(),
         wait: false,
     }))
-}
-
-/// Returns the test for the kinds of faults that `heal` selects, or `None` if it names one fault.
-pub(crate) fn heal_kind_filter(what: Option<&str>) -> Option<impl Fn(FaultKind) -> bool> {
-    let group = match what {
-        None | Some("all") => None,
-        Some(name) => Some(FaultGroup::from_name(name)?),
-    };
-    Some(move |kind: FaultKind| group.is_none_or(|group| kind.group() == group))
 }
 
 /// Returns the nodes that a fault keeps from serving, or will once they notice it.

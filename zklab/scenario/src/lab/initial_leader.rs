@@ -16,9 +16,9 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval between two status requests.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Restarts leaders until `wanted` is elected and all nodes serve. Leaves an existing lab as it is.
+/// Restarts leaders until `wanted` is elected and all nodes serve.
 pub(crate) async fn elect(lab: &Lab, wanted: Option<NodeId>) -> Result<(), LabError> {
-    let Some(wanted) = wanted.filter(|_| lab.existing.is_none()) else {
+    let Some(wanted) = wanted else {
         return Ok(());
     };
     let all_serve = |status: &Status| {

@@ -5,15 +5,13 @@ pub(crate) mod existing;
 pub(crate) mod initial_leader;
 pub(crate) mod progress;
 pub(crate) mod request;
-pub(crate) mod servers;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use tokio::sync::watch;
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::LabEvent;
@@ -29,48 +27,22 @@ use zklab_net::probe::login::Login;
 use self::existing::{ExistingLab, current_state_events};
 use self::progress::CaseProgress;
 use crate::kubernetes::ClusterLab;
+use crate::observe::events::ReceivedEvents;
 
 /// Time for which the supervisor may leave a trivial request unanswered before it counts as hung.
 const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(90);
 /// Interval between such requests, while the supervisor works on another one.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The events received from a lab, in order of arrival.
-#[derive(Debug, Default)]
-pub(crate) struct ReceivedEvents {
-    events: Mutex<Vec<LabEvent>>,
-    count: watch::Sender<usize>,
-    /// The last event of an existing lab before the run.
-    skipped_seq: u64,
-}
-
-impl ReceivedEvents {
-    pub(super) fn push(&self, event: LabEvent) {
-        let mut events = self.lock();
-        events.push(event);
-        let count = events.len();
-        drop(events);
-        self.count.send_replace(count);
-    }
-
-    /// Returns a receiver that is notified of every new event.
-    pub(crate) fn subscribe(&self) -> watch::Receiver<usize> {
-        self.count.subscribe()
-    }
-
-    /// Returns the sequence number up to which the lab's events have arrived.
-    pub(super) fn last_seq(&self) -> u64 {
-        (self.lock().last().map_or(0, |event| event.seq)).max(self.skipped_seq)
-    }
-
-    /// Calls `read` with all events so far.
-    pub(crate) fn with<T>(&self, read: impl FnOnce(&[LabEvent]) -> T) -> T {
-        read(&self.lock())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<LabEvent>> {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+/// What runs the servers of a case.
+#[derive(Debug)]
+enum LabKind {
+    /// A supervisor that the case has started. It stops the lab when this connection closes.
+    Own(Connection),
+    /// A supervisor that was already running, and its state before the run.
+    Existing(ExistingLab),
+    /// The pods of a cluster.
+    Cluster(Arc<ClusterLab>),
 }
 
 /// Handle of a case's lab. Dropping it makes the supervisor stop a lab that was created for the
@@ -91,14 +63,9 @@ pub(crate) struct Lab {
     data_dir: PathBuf,
     /// The lab's events.
     pub(crate) events: Arc<ReceivedEvents>,
-    /// The supervisor stops the lab when this connection closes. `None` for an existing lab.
-    keepalive_connection: Option<Connection>,
-    /// The initial state, if the lab was already running.
-    pub(crate) existing: Option<ExistingLab>,
-    /// The pods that take the place of a supervisor's nodes, for a run on a cluster.
-    pub(super) cluster: Option<Arc<ClusterLab>>,
+    kind: LabKind,
     /// Receives what the supervisor reports about its work.
-    pub(super) progress: CaseProgress,
+    pub(crate) progress: CaseProgress,
 }
 
 impl Lab {
@@ -129,9 +96,7 @@ impl Lab {
             net: report.net,
             nodes: report.nodes.iter().map(|node| node.id).collect(),
             data_dir: report.data_dir,
-            keepalive_connection: Some(lease),
-            existing: None,
-            cluster: None,
+            kind: LabKind::Own(lease),
             progress: CaseProgress::default(),
         })
     }
@@ -166,15 +131,13 @@ impl Lab {
             net: existing.net,
             nodes: existing.nodes.clone(),
             data_dir: existing.data_dir.clone(),
-            keepalive_connection: None,
-            existing: Some(existing.clone()),
-            cluster: None,
+            kind: LabKind::Existing(existing.clone()),
             progress: CaseProgress::default(),
         })
     }
 
     /// Wraps the pods of a cluster.
-    pub(super) fn in_cluster(
+    pub(crate) fn in_cluster(
         cluster: &Arc<ClusterLab>,
         name: String,
         nodes: Vec<NodeId>,
@@ -188,24 +151,43 @@ impl Lab {
             nodes,
             data_dir: cluster.log_dir.clone(),
             events: Arc::clone(&cluster.events),
-            keepalive_connection: None,
-            existing: None,
-            cluster: Some(Arc::clone(cluster)),
+            kind: LabKind::Cluster(Arc::clone(cluster)),
             progress: CaseProgress::default(),
         })
+    }
+
+    /// Returns true if the case has started the lab, and so may change anything in it.
+    pub(crate) fn is_own(&self) -> bool {
+        matches!(self.kind, LabKind::Own(_))
+    }
+
+    /// Returns the state before the run, if the lab was already running.
+    pub(crate) fn existing(&self) -> Option<&ExistingLab> {
+        match &self.kind {
+            LabKind::Existing(existing) => Some(existing),
+            _ => None,
+        }
+    }
+
+    /// Returns the pods, if the case runs on a cluster.
+    pub(crate) fn cluster(&self) -> Option<&Arc<ClusterLab>> {
+        match &self.kind {
+            LabKind::Cluster(cluster) => Some(cluster),
+            _ => None,
+        }
     }
 
     /// Returns the identity of the lab's own clients. A cluster never gets a lab's password.
     pub(crate) fn login(&self) -> Login {
         match self.root.lab_dir(&self.name) {
-            Ok(dir) if self.cluster.is_none() => dir.login(),
+            Ok(dir) if self.cluster().is_none() => dir.login(),
             _ => Login::default(),
         }
     }
 
     /// Adapts a timeout that suits local processes to this lab.
     pub(crate) fn scale_timeout(&self, timeout: Duration) -> Duration {
-        let cluster = self.cluster.as_ref();
+        let cluster = self.cluster();
         cluster.map_or(timeout, |cluster| cluster.scale_timeout(timeout))
     }
 
@@ -218,7 +200,7 @@ impl Lab {
     where
         T: DeserializeOwned + Send + 'static,
     {
-        if let Some(cluster) = &self.cluster {
+        if let Some(cluster) = self.cluster() {
             let response = serde_json::from_value(cluster.handle(request).await?);
             return response.doing(|| "invalid response from the cluster".to_owned());
         }
@@ -236,8 +218,8 @@ impl Lab {
     }
 
     /// Returns when a server last made progress in loading its data, on the event timeline.
-    pub(super) async fn last_loading_us(&self) -> u64 {
-        if self.cluster.is_some() {
+    pub(crate) async fn last_loading_us(&self) -> u64 {
+        if self.cluster().is_some() {
             return 0;
         }
         let at_us = self.call(Request::LastLoading).await;
@@ -281,14 +263,14 @@ impl Lab {
         response.await.map(drop)
     }
 
-    /// Stops the lab and waits until it is cleaned up. An existing lab keeps running.
+    /// Stops the lab and waits until it is cleaned up. Any lab but the case's own keeps running.
     ///
     /// # Errors
     /// Fails if the cleanup fails or the supervisor does not respond.
     pub(crate) async fn down(self) -> Result<(), LabError> {
-        if self.existing.is_some() {
+        let LabKind::Own(keepalive_connection) = self.kind else {
             return Ok(());
-        }
+        };
         let hang = await_hang(self.root.clone(), self.name.clone());
         let task = tokio::task::spawn_blocking(move || {
             let mut connection = Connection::open(&self.root, &self.name)?;
@@ -298,7 +280,7 @@ impl Lab {
             };
             let ended = connection.call::<serde_json::Value>(&request, |_| true);
             connection.wait_for_supervisor_exit();
-            drop(self.keepalive_connection);
+            drop(keepalive_connection);
             ended.map(drop)
         });
         tokio::select! {
@@ -360,10 +342,7 @@ fn follow_events(
     offset_us: u64,
 ) -> Result<Arc<ReceivedEvents>, LabError> {
     let last_seq = past.last().map_or(0, |event| event.seq);
-    let events = Arc::new(ReceivedEvents {
-        skipped_seq: last_seq,
-        ..ReceivedEvents::default()
-    });
+    let events = Arc::new(ReceivedEvents::after(last_seq));
     for event in current_state_events(past) {
         events.push(event);
     }

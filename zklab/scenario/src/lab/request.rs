@@ -1,7 +1,6 @@
 //! Converts the description of a lab to the request that starts it. Every command does that here.
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use zklab_base::error::LabError;
 use zklab_base::id::NodeId;
@@ -12,14 +11,9 @@ use zklab_ensemble::supervisor::description::LabDescription;
 use zklab_ensemble::supervisor::protocol::UpRequest;
 
 use crate::plan::Plan;
-use crate::runner::{Case, ServerSelection, relay};
+use crate::plan::servers::ServerSelection;
 use crate::spec::condition::WhenCondition;
 use crate::spec::private;
-
-/// Startup timeout of a case with only zkd servers, generous enough for a busy host.
-const ZKD_STARTUP_TIMEOUT_MS: u64 = 30_000;
-/// Startup timeout of a case with Apache ZooKeeper servers.
-const APACHE_STARTUP_TIMEOUT_MS: u64 = 120_000;
 
 /// Returns the request that starts a lab under a name. `servers` are the located programs of the
 /// lab's `server` and `version_of`.
@@ -72,7 +66,7 @@ impl Plan {
         self.validate_request(&self.lab_request(String::new(), servers)?)
     }
 
-    fn validate_request(&self, request: &UpRequest) -> Result<Vec<String>, LabError> {
+    pub(crate) fn validate_request(&self, request: &UpRequest) -> Result<Vec<String>, LabError> {
         if let Some(leader) = self
             .lab
             .setup
@@ -127,48 +121,20 @@ impl Plan {
     }
 
     /// Returns the request for the plan's lab, with the features that its steps need.
-    fn lab_request(&self, name: String, servers: &ServerSelection) -> Result<UpRequest, LabError> {
+    pub(crate) fn lab_request(
+        &self,
+        name: String,
+        servers: &ServerSelection,
+    ) -> Result<UpRequest, LabError> {
         let mut request = up_request(name, self.lab.clone(), servers)?;
         request.seed = self.seed.0;
         request.lab.setup.disks = self.lab.setup.disks.max(self.intercept_mode());
         request.clocks = self.first_step_skewing_clock().is_some();
-        request.lab.setup.forces_relay = relay::is_needed(self);
+        request.lab.setup.forces_relay = self.needs_relay();
         // The canaries provide the timing, and polling would load the servers that they measure.
         request.polls_slowly = self.canaries.is_some();
 
         if self.has_commands() {
-            request.allow_long_sessions();
-        }
-        Ok(request)
-    }
-}
-
-impl Case {
-    /// Like [`Plan::validate_lab`], with the settings that a test command adds.
-    ///
-    /// # Errors
-    /// Fails like that function.
-    pub fn validate_lab(&self) -> Result<Vec<String>, LabError> {
-        self.plan.validate_request(&self.lab_request(0)?)
-    }
-
-    /// Returns the request that starts the case's lab, under a name that is unique on this host.
-    pub(crate) fn lab_request(&self, start_us: u64) -> Result<UpRequest, LabError> {
-        static NEXT: AtomicU64 = AtomicU64::new(1);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("run-{}-{}-{number}", self.plan.seed, std::process::id());
-
-        let mut request = self.plan.lab_request(name, &self.servers)?;
-        request.lab.net = self.net;
-        request.asked_us = start_us;
-        request.lease = true;
-        request.timeout_ms = if self.servers.has_apache() {
-            APACHE_STARTUP_TIMEOUT_MS
-        } else {
-            ZKD_STARTUP_TIMEOUT_MS
-        };
-
-        if self.subject.is_some() {
             request.allow_long_sessions();
         }
         Ok(request)

@@ -55,7 +55,7 @@ fn logs_check(found: Result<LogsVerdict, String>, history: &Path) -> CheckResult
     let mut witness = causing_operations(history, txns);
     witness.extend(txns.iter().map(txn_witness));
     CheckResult {
-        verdict: CheckStatus::pass_if(message.is_none()).name().to_owned(),
+        status: CheckStatus::pass_if(message.is_none()),
         count: verdict.compared,
         message: message.unwrap_or_default(),
         witness,
@@ -173,7 +173,7 @@ mod tests {
         };
         let check = logs_check(verdict(Some(found)), &history);
         assert_eq!(
-            (check.verdict.as_str(), check.message.as_str()),
+            (check.status.to_string().as_str(), check.message.as_str()),
             ("fail", "at 0x7: they differ")
         );
         let shown: Vec<&Value> = check
@@ -187,7 +187,10 @@ mod tests {
         assert_eq!(shown, [&json!(5), &json!(6), &json!("n1"), &json!("n3")]);
         assert_eq!(check.witness[3]["txn"], "delete /a");
         let check = logs_check(verdict(None), &history);
-        assert_eq!((check.verdict.as_str(), check.count), ("pass", 12));
+        assert_eq!(
+            (check.status.to_string().as_str(), check.count),
+            ("pass", 12)
+        );
         assert!(check.witness.is_empty());
     }
 }

@@ -1,6 +1,8 @@
 //! Observations that are the same wherever the servers run: the host's load, and the servers' data.
 
+pub(crate) mod events;
 pub mod host_monitor;
 pub(crate) mod log_comparison;
 pub(crate) mod resource_exhaustion;
-pub(crate) mod tree_diff;
+mod tree_diff;
+pub(crate) mod trees;

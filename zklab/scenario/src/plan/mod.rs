@@ -4,6 +4,7 @@
 //! random generator, so a change in one part does not affect the choices of the others.
 
 pub(crate) mod random_faults;
+pub(crate) mod servers;
 pub mod shrink;
 mod step;
 pub(crate) mod to_toml;
@@ -13,6 +14,7 @@ use std::collections::HashMap;
 use zkd_proto::prng::Prng;
 use zklab_base::error::LabError;
 use zklab_ensemble::disk::InterceptMode;
+use zklab_ensemble::fault::client::ClientRequest;
 use zklab_ensemble::fault::definition::RequiredLabFeatures;
 use zklab_ensemble::fault::link_settings::LinkSetRequest;
 use zklab_ensemble::fault::request::FaultRequest;
@@ -23,6 +25,7 @@ use zklab_ensemble::supervisor::description::LabDescription;
 use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_net::links::NetKind;
 use zklab_net::links::link::LinkFaults;
+use zklab_net::relay::ClientFault;
 
 pub use self::step::{PlannedStep, StepTrigger};
 use crate::spec::action::Action;
@@ -260,6 +263,20 @@ impl Plan {
         actions.any(|(_, ParsedStep { needs, request, .. })| {
             *needs != RequiredLabFeatures::default() || matches!(request, FaultRequest::Client(_))
         }) || self.has_commands()
+    }
+
+    /// Returns the client faults of the steps.
+    pub(crate) fn client_faults(&self) -> impl Iterator<Item = &ClientFault> {
+        self.parsed_steps()
+            .filter_map(|(_, parsed)| match &parsed.request {
+                FaultRequest::Client(ClientRequest::Inject { fault, .. }) => Some(fault),
+                _ => None,
+            })
+    }
+
+    /// Returns true if the plan asks for the client relay, or has a client fault.
+    pub(crate) fn needs_relay(&self) -> bool {
+        self.lab.setup.forces_relay || self.client_faults().next().is_some()
     }
 
     /// Returns true if a step runs a program of the user.

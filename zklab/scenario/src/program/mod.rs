@@ -5,6 +5,9 @@
 //! children. The marker identifies leftover processes when the run ends. If zklab is killed, a
 //! watchdog process kills them.
 
+pub(crate) mod scratch;
+pub(crate) mod shell;
+
 use std::fs::File;
 use std::io::Read;
 use std::os::unix::process::CommandExt;
@@ -18,11 +21,11 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::time_text::format_ms;
 use zklab_ensemble::node::descendants;
 use zklab_ensemble::node::process::ExitReason;
 use zklab_ensemble::supervisor::protocol::LabInfo;
 
-use crate::apptest::command::describe_timeout;
 use crate::artifacts::file_name::to_file_name;
 pub use crate::artifacts::output::tail;
 use crate::artifacts::record::ProgramResult;
@@ -100,7 +103,7 @@ impl ProgramRunner {
     }
 
     /// Sets a further variable for all programs.
-    pub(super) fn set_variable(&mut self, name: &'static str, value: String) {
+    fn set_variable(&mut self, name: &'static str, value: String) {
         self.variables.push((name.to_owned(), value));
     }
 
@@ -222,4 +225,9 @@ fn unblock_signals(command: &mut Command) {
     // SAFETY: the closure makes one system call and neither allocates nor takes a lock, so it may
     // run in the child of a fork.
     unsafe { command.pre_exec(prepare) };
+}
+
+/// Describes the end of a program that was stopped at its time limit.
+pub(crate) fn describe_timeout(limit: Duration) -> String {
+    format!("timed out after {}", format_ms(limit.as_secs_f64() * 1e3))
 }

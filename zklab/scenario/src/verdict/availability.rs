@@ -7,8 +7,8 @@ use zklab_base::time_text::format_offset;
 
 use super::allowance::limiting_setting;
 use super::client_experience::{ClientExperience, FinalClientWait, Silence};
-use super::consistency::{SEE_LOGS, cut_short};
-use super::findings::{Checked, Judgment};
+use super::consistency::SEE_LOGS;
+use super::findings::{Checked, Judgment, USE_QUIETER_HOST, cut_short};
 use super::links::LinkDemand;
 use super::outages::{Outage, OutageRules};
 use super::sessions::{SessionLife, SessionModel, describe_client, first_missed_event};
@@ -20,9 +20,6 @@ use crate::artifacts::facts::{
 use crate::artifacts::omission::Omission;
 use crate::spec::checks::AVAILABILITY;
 use crate::spec::expect::ExpectationResult;
-
-/// Advice for a check that the host's lost time has kept from deciding.
-pub(super) const USE_QUIETER_HOST: &str = "use a quieter host";
 
 /// What the parts of the check examine.
 pub(super) struct Observations<'a> {

@@ -9,8 +9,7 @@ use zklab_base::event::EventSource;
 use zklab_check::Rule;
 use zklab_check::history::History;
 
-use super::findings::{Checked, Findings};
-use super::limits::not_recorded;
+use super::findings::{Checked, Findings, cut_short, not_recorded};
 use super::{errors, repairs};
 use crate::artifacts::evidence::RunEvidence;
 use crate::artifacts::facts::{RunFacts, TreeComparison};
@@ -70,7 +69,7 @@ pub(super) fn history_result(all: &Checked<Vec<CheckResult>>, name: &str) -> Che
 /// Converts a result that only the run could compute, because it needs the servers' files.
 pub(super) fn saved_result(saved: Option<&CheckResult>) -> Checked<CheckResult> {
     let saved = saved.ok_or_else(not_recorded)?;
-    match saved.status() {
+    match saved.status {
         CheckStatus::Pass | CheckStatus::Fail => Ok(saved.clone()),
         _ if saved.is_incomplete() => Err(Omission::required(&saved.message, SEE_LOGS)),
         _ => Err(Omission::inapplicable(
@@ -130,7 +129,7 @@ fn rule_result(
     let message = first.map(|violation| &violation.what).or(note);
 
     let result = CheckResult {
-        verdict: CheckStatus::pass_if(counted.broken == 0).name().to_owned(),
+        status: CheckStatus::pass_if(counted.broken == 0),
         count: counted.cases,
         ..CheckResult::skipped(name, message.map_or("", String::as_str))
     };
@@ -212,9 +211,4 @@ fn check_canary_writes(run: &RunEvidence) -> Checked<CheckResult> {
         count as usize,
         violation,
     ))
-}
-
-/// Returns the omission of a check that needs the end of the run.
-pub(super) fn cut_short() -> Omission {
-    Omission::required("the run was cut short", "let it finish")
 }

@@ -1,12 +1,11 @@
 //! Decides whether something other than the servers explains all missed expectations.
 
-use std::fmt;
-
 use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::observe::waterfall::join_names;
 
-use super::availability::{USE_QUIETER_HOST, has_unsound_links};
+use super::availability::has_unsound_links;
 use super::figures::RunFigures;
+use super::findings::Excuse;
 use super::outages::OutageRules;
 use super::slow_host::{HostDelays, timeout_elections_us};
 use super::{Findings, exits};
@@ -18,36 +17,6 @@ use crate::spec::limit_table::Limit;
 
 /// CPU pressure, in percent, above which the host counts as overloaded.
 const CPU_PRESSURE_MAX: u64 = 75;
-
-/// Reason why the missed expectations cannot be blamed on the servers.
-#[derive(Debug)]
-pub(super) enum Excuse {
-    /// The scenario or the cluster explains them, and would do so in another attempt.
-    Setup(String),
-    /// The time that the host took from this run explains them.
-    SlowHost(String),
-}
-
-impl fmt::Display for Excuse {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Setup(reason) | Self::SlowHost(reason)) = self;
-        f.write_str(reason)
-    }
-}
-
-/// Returns true if a slow host is why an inconclusive case has no verdict. A step without an effect
-/// is a defect of the scenario, even on such a host.
-pub(super) fn is_spoiled_by_host(findings: &Findings) -> bool {
-    if !findings.steps_without_effect.is_empty() {
-        return false;
-    }
-    if findings.missed().next().is_some() {
-        return matches!(findings.excuse, Some(Excuse::SlowHost(_)));
-    }
-
-    let mut omissions = findings.omissions.iter();
-    omissions.any(|omission| omission.is_required && omission.advice == USE_QUIETER_HOST)
-}
 
 /// Returns why the missed expectations cannot be blamed on the servers, if they cannot.
 pub(super) fn find(
@@ -166,7 +135,7 @@ fn may_have_delayed(run: &RunEvidence, delays: &HostDelays, step: &str) -> bool 
 mod tests {
     use super::*;
     use crate::artifacts::omission::Omission;
-    use crate::verdict::findings::missed;
+    use crate::verdict::findings::{USE_QUIETER_HOST, is_spoiled_by_host, missed};
 
     #[test]
     fn only_the_host_spoils_a_case_and_only_if_every_step_had_an_effect() {

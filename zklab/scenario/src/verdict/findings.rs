@@ -1,10 +1,14 @@
 //! What the rules have found, and the verdict that follows from it.
 
-use super::excuses::{Excuse, is_spoiled_by_host};
+use std::fmt;
+
 use crate::artifacts::omission::Omission;
 use crate::artifacts::record::harm_rank;
 use crate::artifacts::record::{CheckResult, RunRecord, Verdict};
 use crate::spec::expect::{ExpectationResult, Period, Timing};
+
+/// Advice for a check that the host's lost time has kept from deciding.
+pub(super) const USE_QUIETER_HOST: &str = "use a quieter host";
 
 /// What every check returns: whether it held or failed, or else why it did not run.
 pub(super) type Checked<T> = Result<T, Omission>;
@@ -178,6 +182,46 @@ fn first_failed(checks: &[CheckResult]) -> Option<&CheckResult> {
     failed.min_by_key(|check| harm_rank(check, checks))
 }
 
+/// Reason why the missed expectations cannot be blamed on the servers.
+#[derive(Debug)]
+pub(super) enum Excuse {
+    /// The scenario or the cluster explains them, and would do so in another attempt.
+    Setup(String),
+    /// The time that the host took from this run explains them.
+    SlowHost(String),
+}
+
+impl fmt::Display for Excuse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::Setup(reason) | Self::SlowHost(reason)) = self;
+        f.write_str(reason)
+    }
+}
+
+/// Returns true if a slow host is why an inconclusive case has no verdict. A step without an effect
+/// is a defect of the scenario, even on such a host.
+pub(super) fn is_spoiled_by_host(findings: &Findings) -> bool {
+    if !findings.steps_without_effect.is_empty() {
+        return false;
+    }
+    if findings.missed().next().is_some() {
+        return matches!(findings.excuse, Some(Excuse::SlowHost(_)));
+    }
+
+    let mut omissions = findings.omissions.iter();
+    omissions.any(|omission| omission.is_required && omission.advice == USE_QUIETER_HOST)
+}
+
+/// Returns the omission of a check that needs the end of the run.
+pub(super) fn cut_short() -> Omission {
+    Omission::required("the run was cut short", "let it finish")
+}
+
+/// Returns the omission of a limit or a check that was added to the scenario after the run.
+pub(super) fn not_recorded() -> Omission {
+    Omission::required("the run did not record it", "replay the case")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -224,7 +268,7 @@ mod tests {
     #[test]
     fn failed_checks_are_ranked_by_root_cause() {
         let check = |rule: &str, verdict: &str| CheckResult {
-            verdict: verdict.to_owned(),
+            status: serde_json::from_value(verdict.into()).unwrap(),
             ..CheckResult::skipped(rule, "")
         };
         let name = |checks: &[CheckResult]| first_failed(checks).map(|check| check.rule.clone());

@@ -3,8 +3,8 @@
 use zklab_ensemble::observe::waterfall::join_names;
 use zklab_net::traffic::count_noun;
 
-use super::consistency::{SEE_LOGS, cut_short};
-use super::findings::Findings;
+use super::consistency::SEE_LOGS;
+use super::findings::{Findings, cut_short};
 use crate::artifacts::facts::RunFacts;
 use crate::artifacts::omission::Omission;
 use crate::artifacts::record::CheckResult;

@@ -3,7 +3,7 @@
 use zklab_ensemble::fault::amount::Unit;
 
 use super::Findings;
-use super::consistency::cut_short;
+use super::findings::{cut_short, not_recorded};
 use crate::artifacts::facts::{RunFacts, WaitEnd};
 use crate::artifacts::omission::Omission;
 use crate::spec::checks;
@@ -11,11 +11,6 @@ use crate::spec::expect::{APPLICATION_PREFIX, ExpectationResult, Expectations, P
 use crate::spec::limit::compare_time;
 use crate::spec::limit_table::{Measurements, MissingFigure};
 use crate::spec::limits::ScenarioLimits;
-
-/// Returns the omission of a limit or a check that was added to the scenario after the run.
-pub(super) fn not_recorded() -> Omission {
-    Omission::required("the run did not record it", "replay the case")
-}
 
 /// Evaluates the limits of `expect`.
 pub(super) fn check_limits(

@@ -4,6 +4,7 @@
 //! imports nothing from `runner`, so a copy of the directory gives the same verdict on any host.
 
 pub(crate) mod allowance;
+pub(crate) mod applications;
 pub(crate) mod availability;
 mod client_experience;
 mod consistency;
@@ -29,7 +30,7 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
-use zklab_base::error::LabError;
+use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
 use zklab_ensemble::observe::waterfall::join_names;
 
@@ -196,6 +197,9 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     record.recovery = facts.cut_short_by.is_none().then_some(figures.recovery);
     record.account = Some(figures.account);
     apply_circumstances(facts, record);
+    if let Some(policy) = facts.setup.test_policy {
+        applications::apply_policy(&run.dir, policy, record);
+    }
     if let Some(edits) = integrity::describe_edits(run, &limits) {
         append_note(record, &edits);
     }
@@ -272,8 +276,30 @@ pub(crate) fn mark_unfinished(record: &mut RunRecord, end: EarlyEnd) {
     record.message = format!("cut short by {cause}, without a failure until then");
 }
 
+/// Gives its verdict to a case whose lab did not start.
+pub(crate) fn mark_failed_start(record: &mut RunRecord, error: LabError) {
+    record.verdict = match error.exit {
+        Exit::NodeDied => Verdict::Died,
+        _ => Verdict::Environment,
+    };
+    record.message = error.cause;
+}
+
+/// Gives its verdict to a case that ended while its history was still in a cluster's Job.
+pub(crate) fn mark_aborted(record: &mut RunRecord, error: LabError, cleanup_error: Option<&str>) {
+    record.verdict = match error.exit {
+        Exit::Inconclusive => Verdict::Inconclusive,
+        Exit::Interrupted => Verdict::Interrupted,
+        _ => Verdict::Environment,
+    };
+    record.message = error.cause;
+    if let Some(error) = cleanup_error {
+        mark_cleanup_failed(record, error);
+    }
+}
+
 /// Reports that the case has left something behind, which is a failure unless it has a worse one.
-pub(crate) fn mark_cleanup_failed(record: &mut RunRecord, error: &str) {
+fn mark_cleanup_failed(record: &mut RunRecord, error: &str) {
     append_note(record, &format!("the cleanup is incomplete: {error}"));
     if matches!(record.verdict, Verdict::Pass | Verdict::Inconclusive) {
         record.verdict = Verdict::Environment;

@@ -9,9 +9,10 @@ use std::path::{Path, PathBuf};
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_ensemble::fault::step::StepOptions;
 use zklab_net::links::NetKind;
-use zklab_scenario::artifacts::record::{ScheduleLine, Summary};
+use zklab_scenario::artifacts::record::ScheduleLine;
+use zklab_scenario::artifacts::summary::Summary;
 use zklab_scenario::plan::PlannedStep;
-use zklab_scenario::{Case, CaseProgress, Plan, RunDir, ServerSelection};
+use zklab_scenario::{Case, CaseProgress, Place, Plan, RunDir, ServerSelection};
 
 use self::failure::FailureIdentity;
 use self::saved_run::SavedRun;
@@ -45,8 +46,7 @@ pub(super) fn run_options(keep: KeepPolicy) -> RunOptions {
 
 pub(super) fn case(plan: Plan, servers: ServerSelection, net: NetKind) -> Result<Case, LabError> {
     Ok(Case {
-        on: None,
-        subject: None,
+        place: Place::New,
         lab_options: None,
         progress: CaseProgress::default(),
         net: network_for_plan(net, &plan)?,

@@ -62,8 +62,8 @@ impl SavedRun {
             overrides.apply(lab);
         })?;
         let mut plan = Plan::from_scenario(&scenario, record.seed)?;
-        plan.file.clone_from(&record.file);
-        if let Some(stem) = Path::new(&record.file).file_stem() {
+        record.file.as_str().clone_into(&mut plan.file);
+        if let Some(stem) = Path::new(record.file.as_str()).file_stem() {
             plan.stem = stem.to_string_lossy().into_owned();
         }
 

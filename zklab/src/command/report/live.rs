@@ -10,7 +10,8 @@ use zklab_base::clock::{now_us, to_unix_ms};
 use zklab_base::error::LabError;
 use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
-use zklab_scenario::artifacts::record::{LIVE_FILE_PLACEHOLDER, RunRecord, Sample};
+use zklab_scenario::artifacts::record::{RunRecord, Sample};
+use zklab_scenario::artifacts::source::RunSource;
 use zklab_scenario::observe::host_monitor::describe_host;
 
 use crate::command::{Context, events};
@@ -49,7 +50,7 @@ pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, Lab
         load: last_workload(&info).unwrap_or_default(),
         run: RunRecord {
             name: format!("lab {}", status.lab),
-            file: LIVE_FILE_PLACEHOLDER.to_owned(),
+            file: RunSource::RunningLab,
             ms: status.up_ms as f64,
             lab_start_us: info.start_us,
             lab_start_unix_ms: to_unix_ms(info.start_us),

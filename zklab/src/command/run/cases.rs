@@ -13,7 +13,7 @@ use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::file_name::to_file_name;
 use zklab_scenario::artifacts::planned::{PlannedScenario, PlannedServer};
 use zklab_scenario::kubernetes::ClusterTarget;
-use zklab_scenario::{Case, CaseProgress, ExistingLab, Plan, Scenario, ServerSelection};
+use zklab_scenario::{Case, CaseProgress, ExistingLab, Place, Plan, Scenario, ServerSelection};
 
 use super::{nothing_started_error, supported_network_for_plan};
 use crate::cli::run::{FirstSeed, RunArgs};
@@ -157,7 +157,7 @@ impl CaseGenerator {
     fn case(&self, number: u64, servers: &ServerSelection) -> Result<QueuedCase, LabError> {
         let plan = self.plan(number)?;
         if let Some(existing) = &self.existing_lab {
-            let case = existing.case(plan, self.stall_limit_us)?;
+            let case = Case::on_existing_lab(existing, plan, self.stall_limit_us)?;
             return Ok(QueuedCase {
                 case,
                 unsupported: None,
@@ -183,8 +183,7 @@ impl CaseGenerator {
             net,
             folder: PathBuf::new(),
             stall_limit_us: self.stall_limit_us,
-            on: None,
-            subject: None,
+            place: self.cluster.clone().map_or(Place::New, Place::Cluster),
             lab_options: Some(self.lab_options.clone()),
             progress: CaseProgress::default(),
         };

@@ -21,10 +21,10 @@ use zklab_ensemble::supervisor::protocol::HexSeed;
 use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::availability::Availability;
 use zklab_scenario::artifacts::file_name::to_file_name;
-use zklab_scenario::artifacts::record::Summary;
+use zklab_scenario::artifacts::summary::Summary;
 use zklab_scenario::kubernetes::ClusterTarget;
 use zklab_scenario::spec::discover::ScenarioSelection;
-use zklab_scenario::{Case, Plan, RunRecord, Scenario, Verdict};
+use zklab_scenario::{Case, Plan, Scenario, Verdict};
 
 use self::cases::CaseGenerator;
 pub(super) use self::finds::FindLog;
@@ -359,15 +359,6 @@ fn fail_all_unsupported(
         log.finish()?;
     }
     Err(nothing_started_error(&case.plan.file, why))
-}
-
-/// Returns the record of a case that this host, or the cluster, cannot run.
-fn skipped_record(case: &Case, why: &LabError, cluster: Option<&ClusterTarget>) -> RunRecord {
-    let record = case.skipped_record(&why.cause);
-    match cluster {
-        Some(cluster) => cluster.label_record(case, record),
-        None => record,
-    }
 }
 
 /// Returns the best network type that this host supports, detected once.

@@ -168,10 +168,9 @@ fn complete_record(
     record: &mut RunRecord,
     options: &RunOptions,
 ) -> Result<(), LabError> {
-    let has_own_lab = case.on.is_none() && options.cluster.is_none();
     let is_kept = options.keep.keeps(record.verdict == Verdict::Pass);
     let names_files = RunDir::has_saved_files(&case.folder) || case.plan.lab.has_data_directory();
-    let prefers_replay = has_own_lab && is_kept && names_files;
+    let prefers_replay = case.place.is_new() && is_kept && names_files;
     if prefers_replay {
         record.repro = format!("zklab replay {}", shell_path(&case.folder));
     }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_scenario::artifacts::planned::PlannedScenario;
-use zklab_scenario::artifacts::record::Summary;
+use zklab_scenario::artifacts::summary::Summary;
 use zklab_scenario::{RunRecord, Verdict};
 
 use super::RunOptions;
@@ -153,7 +153,7 @@ impl ResultLog {
 
             self.count_start(index);
             self.add(&run, entry, None);
-            files.push(run.file);
+            files.push(run.file.as_str().to_owned());
         }
         files
     }

@@ -9,9 +9,10 @@ use std::{fs, thread};
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_scenario::kubernetes::ClusterTarget;
-use zklab_scenario::{Case, CaseProgress, RunRecord, Verdict};
+use zklab_scenario::runner::{self, Driver, RunLimits};
+use zklab_scenario::{Case, CaseProgress, Place, RunRecord, Verdict};
 
-use super::{ChaosRound, RunOptions, skipped_record};
+use super::{ChaosRound, RunOptions};
 use crate::command::queue::{CaseQueue, QueuedCase};
 use crate::command::{interrupt, target_lab};
 use crate::report::run::SUMMARY_FILE;
@@ -154,9 +155,6 @@ impl SharedQueue {
     /// Returns the record that stands for a running case.
     fn pending_record(&self, case: &Case, earlier_attempts: Vec<String>) -> RunRecord {
         let mut record = case.skipped_record("the case had not finished");
-        if let Some(cluster) = &self.cluster {
-            record = cluster.label_record(case, record);
-        }
         if let Some(round) = &self.round {
             record.repro.clone_from(&round.repeat_command);
         }
@@ -179,7 +177,7 @@ impl SharedQueue {
     ) -> Result<RunRecord, LabError> {
         let case = &queued.case;
         if let Some(why) = &queued.unsupported {
-            return Ok(skipped_record(case, why, self.cluster.as_deref()));
+            return Ok(case.skipped_record(&why.cause));
         }
         lock(&self.running).insert(case.folder.clone(), case.clone());
 
@@ -216,13 +214,17 @@ impl SharedQueue {
     }
 
     fn run_attempt(&self, case: &Case) -> Result<RunRecord, LabError> {
-        if let Some(cluster) = &self.cluster {
-            return cluster.run(case);
-        }
-
-        let command = (self.round.as_ref()).map(|round| round.repeat_command.clone());
-        let end_us = self.round.as_ref().and_then(|round| round.end_us);
-        case.run_round(command, end_us, interrupt::is_requested)
+        let round = self.round.as_ref();
+        let limits = match case.place {
+            // A cluster has its own interrupt, which also cleans up.
+            Place::Cluster(_) => RunLimits::default(),
+            _ => RunLimits {
+                repeat_command: round.map(|round| round.repeat_command.clone()),
+                deadline_us: round.and_then(|round| round.end_us),
+                is_interrupted: Some(interrupt::is_requested),
+            },
+        };
+        runner::run(case, Driver::Plan, &limits)
     }
 }
 

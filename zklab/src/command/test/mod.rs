@@ -9,11 +9,13 @@ use std::sync::Arc;
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::fault::amount::AmountDistribution;
 use zklab_ensemble::node::secrets::HIDDEN;
-use zklab_scenario::apptest::options::TestOptions;
+use zklab_scenario::apptest::service::ServiceChecks;
 use zklab_scenario::apptest::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
-use zklab_scenario::runner::run_with;
+use zklab_scenario::apptest::{self, AppTest, UserCommand};
+use zklab_scenario::runner::{self, Driver, RunLimits};
 use zklab_scenario::{
-    Case, CaseProgress, Plan, RunDir, RunRecord, ServerSelection, UserCommand, Verdict, shell_join,
+    ApplicationSummary, Case, CaseProgress, Place, Plan, RunDir, ServerSelection, TestPolicy,
+    Verdict, shell_join,
 };
 
 use super::run::{assign_run_dir, network_for_plan};
@@ -21,32 +23,28 @@ use super::{Context, target_lab};
 use crate::cli::TestArgs;
 use crate::cli::run::{FirstSeed, KeepPolicy};
 use crate::report::terminal::sweep::{self as sweep_report, SweepDisplay};
-use crate::report::terminal::test::{self as report, ApplicationSummary};
+use crate::report::terminal::test as report;
 use crate::report::{Printer, run as page};
 
 /// A longer host stall, in microseconds, makes a missed expectation inconclusive.
 const STALL_LIMIT_US: u64 = 100_000;
 
 pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
-    let (mut case, options) = prepare(context, &args)?;
+    let (mut case, test) = prepare(context, &args)?;
     target_lab::prepare_disks(context, &case.plan)?;
     let had_runs = args.runs.exists();
     let home = assign_run_dir(&mut case, &args.runs)?;
 
     let command_line = shell_join(&Vec::from_iter(std::env::args_os()));
-    if case
-        .subject
-        .as_ref()
-        .is_some_and(|command| command.again.contains(HIDDEN))
-    {
+    if test.command.again.contains(HIDDEN) {
         RunDir::create(home.path())?.save_private_command(&command_line)?;
     }
 
     let out = &context.out.with_user_command(&args.command);
     let verdict = if args.is_per_request() {
-        run_sweep(out, &args, case, options)
+        run_sweep(out, &args, case, test)
     } else {
-        run_once(out, &args, &case, &options)
+        run_once(out, &args, &case, &test)
     };
 
     let should_keep = verdict
@@ -68,10 +66,10 @@ fn is_kept(args: &TestArgs, verdict: Verdict) -> bool {
 }
 
 /// Builds the case that the arguments describe, without its run directory.
-fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), LabError> {
+fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, AppTest), LabError> {
     let on = target_lab::select_existing_lab(context, &args.new_lab_options())?;
-    let options = setup::options(context, args, on.as_ref())?;
-    let mut scenario = setup::scenario(args, options.rotation.is_some())?;
+    let rotation = setup::rotation(context, args, on.as_ref())?;
+    let mut scenario = setup::scenario(args, rotation.is_some())?;
     if let Some(existing) = &on {
         existing.adapt_scenario(&mut scenario);
     }
@@ -102,14 +100,28 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
         is_aside: context.out.json,
         scenario,
     };
+    let test = AppTest {
+        command,
+        rotation,
+        service: ServiceChecks {
+            ready: args.service.ready.clone(),
+            verify: args.service.verify.clone(),
+            timeout: args.timeout,
+        },
+        is_single_round: args.service.once,
+        policy: TestPolicy {
+            is_strict: args.strict,
+            expects_faults: !args.calm,
+            is_service: args.service.has_checks(),
+        },
+    };
     let case = Case {
         plan,
         servers,
         net,
         folder: PathBuf::new(),
         stall_limit_us: STALL_LIMIT_US,
-        on,
-        subject: Some(command),
+        place: on.map_or(Place::New, Place::Existing),
         lab_options: None,
         progress: CaseProgress::default(),
     };
@@ -117,12 +129,12 @@ fn prepare(context: &Context, args: &TestArgs) -> Result<(Case, TestOptions), La
     if args.is_per_request() {
         case.plan.lab.check_several_labs(false)?;
     }
-    if case.on.is_none() {
-        for warning in case.validate_lab()? {
+    if case.place.is_new() {
+        for warning in apptest::validate_lab(&case)? {
             context.out.warn(&warning);
         }
     }
-    Ok((case, options))
+    Ok((case, test))
 }
 
 /// Runs the command once, with faults for as long as it runs.
@@ -130,19 +142,14 @@ fn run_once(
     out: &Printer,
     args: &TestArgs,
     case: &Case,
-    options: &TestOptions,
+    test: &AppTest,
 ) -> Result<Verdict, LabError> {
-    report::print_start(out, case, options);
-    let record = run_with(case, Some(options));
+    report::print_start(out, case, test);
+    let record = runner::run(case, Driver::Test(test), &RunLimits::default());
     target_lab::delete_workload_znodes(case);
-    let mut record = record?;
-    let mut summary = ApplicationSummary::read(&case.folder, !args.calm);
-    summary.is_service = args.service.has_checks();
-    summary.add_takeovers(&record);
-    if args.strict {
-        apply_strict(&mut record, &summary);
-        RunDir::create(&case.folder)?.write_json("run.json", &record)?;
-    }
+    let record = record?;
+
+    let summary = ApplicationSummary::read(&case.folder, &record, test.policy);
     let is_kept = is_kept(args, record.verdict);
     // A failure to write the report must not lose the verdict.
     let _ = is_kept.then(|| page::write_html(&case.folder));
@@ -150,26 +157,12 @@ fn run_once(
     Ok(record.verdict)
 }
 
-/// Changes the verdict of a passed run that has a traffic warning, or whose faults did not reach
-/// the application.
-fn apply_strict(record: &mut RunRecord, summary: &ApplicationSummary) {
-    if record.verdict != Verdict::Pass {
-        return;
-    }
-    if let Some(warning) = summary.warnings.first() {
-        (record.verdict, record.message) = (Verdict::Failed, warning.message.clone());
-    } else if let Some(message) = summary.untested_reason() {
-        (record.verdict, record.message) = (Verdict::Inconclusive, message);
-    }
-    record.exit = record.verdict.exit().code();
-}
-
 /// Runs a sweep, or the one case of `--inject`.
 fn run_sweep(
     out: &Printer,
     args: &TestArgs,
     mut case: Case,
-    options: TestOptions,
+    test: AppTest,
 ) -> Result<Verdict, LabError> {
     let wanted = &args.sweep;
     let sweep = SweepConfig {
@@ -198,11 +191,7 @@ fn run_sweep(
             std::env::args_os().collect(),
             args.command.len(),
         ),
-        template: Arc::new(CaseTemplate {
-            command: case.subject.clone().expect("`prepare` sets the command"),
-            case,
-            options,
-        }),
+        template: Arc::new(CaseTemplate { case, test }),
     };
 
     let outcome = if wanted.sweep {

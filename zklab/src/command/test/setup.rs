@@ -8,9 +8,7 @@ use zklab_ensemble::fault::client::ClientRequest;
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::supervisor::protocol::Request;
 use zklab_net::links::NetKind;
-use zklab_scenario::apptest::options::TestOptions;
 use zklab_scenario::apptest::rotation::{ApplicationFault, FaultRotation};
-use zklab_scenario::apptest::service::ServiceChecks;
 use zklab_scenario::spec::chaos::ChaosSpec;
 use zklab_scenario::spec::{LabModel, discover};
 use zklab_scenario::{ExistingLab, Scenario};
@@ -25,23 +23,6 @@ const ROUND_US: u64 = 3_000_000;
 /// `tickTime` for random faults, in microseconds.
 const TICK_US: u64 = 500_000;
 
-/// Returns the options that the scenario cannot express.
-pub(super) fn options(
-    context: &Context,
-    args: &TestArgs,
-    existing: Option<&ExistingLab>,
-) -> Result<TestOptions, LabError> {
-    Ok(TestOptions {
-        rotation: rotation(context, args, existing)?,
-        service: ServiceChecks {
-            ready: args.service.ready.clone(),
-            verify: args.service.verify.clone(),
-            timeout: args.timeout,
-        },
-        is_single_round: args.service.once,
-    })
-}
-
 /// Parses the names of `--faults`.
 pub(super) fn parse_faults<T: FromStr<Err = String>>(names: &[String]) -> Result<Vec<T>, LabError> {
     let faults = names.iter().map(|name| name.trim().parse());
@@ -50,7 +31,7 @@ pub(super) fn parse_faults<T: FromStr<Err = String>>(names: &[String]) -> Result
 
 /// Returns the faults that follow the application's traffic, or `None` if the scenario's steps are
 /// the faults.
-fn rotation(
+pub(super) fn rotation(
     context: &Context,
     args: &TestArgs,
     existing: Option<&ExistingLab>,

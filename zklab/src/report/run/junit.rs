@@ -57,17 +57,17 @@ impl InconclusiveMapping {
 impl CaseEntry {
     /// Returns the name of the case's suite: the scenario's file, or else its name.
     fn suite(&self) -> &str {
-        if self.run.file.is_empty() {
+        if self.run.file.as_str().is_empty() {
             &self.run.name
         } else {
-            &self.run.file
+            self.run.file.as_str()
         }
     }
 
     /// Returns the scenario's name with its variant and the kind of server.
     fn stable_name(&self) -> String {
         let run = &self.run;
-        let name = match matrix::split_selection(&run.file) {
+        let name = match matrix::split_selection(run.file.as_str()) {
             Some((_, variant)) if !run.name.contains(variant) => format!("{}@{variant}", run.name),
             _ => run.name.clone(),
         };

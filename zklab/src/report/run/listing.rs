@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 use zklab_base::error::LabError;
 use zklab_scenario::artifacts::planned::PlannedScenario;
 use zklab_scenario::artifacts::read::{RunData, find};
-use zklab_scenario::artifacts::record::{RunRecord, Summary};
+use zklab_scenario::artifacts::record::RunRecord;
 use zklab_scenario::artifacts::saved_record::SavedRecord;
+use zklab_scenario::artifacts::summary::Summary;
 
 use super::InconclusiveMapping;
 

@@ -509,7 +509,7 @@ fn run_with_failovers(failovers: &[(u64, u64)], is_live: bool) -> RunData {
         ..RunData::default()
     };
     if is_live {
-        data.run.file = zklab_scenario::artifacts::record::LIVE_FILE_PLACEHOLDER.to_owned();
+        data.run.file = zklab_scenario::artifacts::source::RunSource::RunningLab;
     }
     data
 }

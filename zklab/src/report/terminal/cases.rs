@@ -6,7 +6,8 @@ use serde_json::json;
 use zklab_base::time_text::format_ms;
 use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::omission::Omission;
-use zklab_scenario::artifacts::record::{KUBERNETES_NETWORK, Summary};
+use zklab_scenario::artifacts::record::KUBERNETES_NETWORK;
+use zklab_scenario::artifacts::summary::Summary;
 use zklab_scenario::spec::expect::NO_OWNER_MAX;
 use zklab_scenario::{Plan, RunRecord, Verdict, shell_path};
 

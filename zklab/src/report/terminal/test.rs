@@ -1,25 +1,19 @@
 //! Terminal output of `zklab test`. It goes to stderr, because stdout belongs to the user's
 //! command.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::collections::BTreeMap;
 
 use serde_json::json;
 use zklab_base::event::FaultKind;
 use zklab_base::time_text::format_ms;
-use zklab_ensemble::fault::takeover::{FaultImpact, TakeoverOutcome};
-use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
 use zklab_net::traffic::count_noun;
-use zklab_net::traffic::experience::{ExperiencedFaultCounts, apps_with_process_faults};
-use zklab_net::traffic::summary::TrafficSummary;
-use zklab_net::traffic::warnings::TrafficWarning;
-use zklab_scenario::apptest::options::TestOptions;
+use zklab_net::traffic::experience::ExperiencedFaultCounts;
+use zklab_scenario::apptest::AppTest;
 use zklab_scenario::apptest::rotation::count_lost_responses;
-use zklab_scenario::apptest::service::{UnreachedFaults, VERIFICATION};
-use zklab_scenario::artifacts::faults::read_fault_periods;
+use zklab_scenario::apptest::service::VERIFICATION;
 use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::spec::expect;
-use zklab_scenario::{Case, RunRecord, Verdict};
+use zklab_scenario::{ApplicationSummary, Case, RunRecord, Verdict};
 
 use super::test_failure::FailureContext;
 use crate::report::account::FailureAccount;
@@ -33,134 +27,30 @@ struct WonElection {
     ms: f64,
 }
 
-/// What the traffic of one run shows about the application.
-#[derive(Debug, Default)]
-pub(crate) struct ApplicationSummary {
-    /// `None` if the lab had no relay.
-    experience: Option<ExperiencedFaultCounts>,
-    /// The same counts for the command, and for each application that connected.
-    by_app: BTreeMap<String, ExperiencedFaultCounts>,
-    /// The applications that were killed, stopped or paused, or that a takeover has tested.
-    tested_apps: BTreeSet<String>,
-    pub(crate) warnings: Vec<TrafficWarning>,
-    notices: Vec<String>,
-    /// Description of the last fault that hit the application, with its time.
-    last_fault: Option<String>,
-    unreached: UnreachedFaults,
-    /// Whether the run was meant to have faults.
-    expects_faults: bool,
-    /// Whether the command is only the workload of a service.
-    pub(crate) is_service: bool,
-}
-
-impl ApplicationSummary {
-    /// Analyzes the trace in a run directory.
-    pub(crate) fn read(dir: &Path, expects_faults: bool) -> Self {
-        let faults = read_fault_periods(dir);
-        let traffic = TrafficSummary::read(dir, &faults);
-        let experience = traffic.as_ref().map(TrafficSummary::total);
-        let traffic = traffic.unwrap_or_default();
-        Self {
-            experience,
-            tested_apps: apps_with_process_faults(&faults, traffic.by_app.keys()),
-            by_app: traffic.by_app,
-            warnings: traffic.warnings,
-            notices: traffic.notices,
-            last_fault: traffic.last_fault,
-            unreached: UnreachedFaults::read(dir),
-            is_service: false,
-            expects_faults,
-        }
-    }
-
-    /// Counts both applications of each takeover as tested. If the run had only faults of owners,
-    /// the other standbys count too, because such a fault needs just one successor.
-    pub(crate) fn add_takeovers(&mut self, record: &RunRecord) {
-        let all = &record.applications.takeovers;
-        let of_owners = all
-            .iter()
-            .filter(|one| one.fault.impact != FaultImpact::Indirect);
-        let has_other_faults =
-            BTreeSet::from_iter(of_owners.map(|one| &one.fault.id)).len() < record.faults;
-        for one in all
-            .iter()
-            .filter(|one| one.outcome == TakeoverOutcome::TakenOver)
-        {
-            let owners = one.new_owner.iter().chain([&one.victim]);
-            self.tested_apps
-                .extend(owners.filter_map(|owner| owner.app.clone()));
-            if !has_other_faults {
-                self.tested_apps.extend(self.by_app.keys().cloned());
-            }
-        }
-    }
-
-    /// Returns why the run has not tested the application under its faults, if it has not.
-    pub(crate) fn untested_reason(&self) -> Option<String> {
-        let reasons = [self.no_fault_reason(), self.unreached.describe()];
-        (reasons.into_iter().flatten()).reduce(|first, second| format!("{first}; {second}"))
-    }
-
-    fn no_fault_reason(&self) -> Option<String> {
-        if !self.expects_faults {
-            return None;
-        }
-        let Some(total) = self.experience else {
-            let reason = "the lab has no client relay";
-            return Some(format!(
-                "unknown whether a fault reached the application: {reason}"
-            ));
-        };
-
-        let missed = self.by_app.iter().find(|(app, own)| {
-            let is_workload =
-                *app == OTHER_CLIENTS_APP_NAME && (self.is_service || own.sessions == 0);
-            !own.has_fault() && !is_workload && !self.tested_apps.contains(*app)
-        });
-        let (subject, sessions) = match missed.map(|(app, own)| (app.as_str(), own.sessions)) {
-            _ if !total.has_fault() && self.tested_apps.is_empty() => {
-                ("the application".to_owned(), total.sessions)
-            }
-            Some((OTHER_CLIENTS_APP_NAME, sessions)) => ("the command".to_owned(), sessions),
-            Some((app, sessions)) => (format!("the application {app}"), sessions),
-            None => return None,
-        };
-
-        let advice = match sessions {
-            0 => "it opened no session on the servers in ZK_HOSTS",
-            _ if self.is_service => "choose faults that its traffic can trigger",
-            _ => "let it run longer, or use --sweep",
-        };
-        Some(format!(
-            "no fault reached {subject}, so its error handling was not tested; {advice}"
-        ))
-    }
-}
-
 /// Formats what the application experienced as a line of the result.
 pub(super) fn experience_line(experience: &ExperiencedFaultCounts) -> String {
     format!("the application experienced {experience}")
 }
 
 /// Prints the lab, seed and faults before the user's command starts.
-pub(crate) fn print_start(out: &Printer, case: &Case, options: &TestOptions) {
+pub(crate) fn print_start(out: &Printer, case: &Case, test: &AppTest) {
     let plan = &case.plan;
-    let lab = match &case.on {
+    let lab = match case.place.existing() {
         Some(existing) => format!("lab {}", existing.name),
         None => count_noun(plan.total_nodes().into(), "server"),
     };
-    let faults = match (&options.rotation, plan.steps.as_slice()) {
+    let faults = match (&test.rotation, plan.steps.as_slice()) {
         (Some(rotation), _) => {
             let names: Vec<&str> = rotation.faults.iter().map(|fault| fault.name()).collect();
             format!("repeating: {}", names.join(", "))
         }
         (None, []) => "no faults".to_owned(),
-        (None, _) if options.is_single_round => format!("once: the faults of {:?}", plan.name),
+        (None, _) if test.is_single_round => format!("once: the faults of {:?}", plan.name),
         (None, [one]) => format!("repeating: {}", one.text()),
         (None, _) => format!("repeating: the faults of {:?}", plan.name),
     };
     out.stderr_line(&format!("{lab}, seed {}; {faults}", plan.seed));
-    if let Some(ready) = &options.service.ready {
+    if let Some(ready) = &test.service.ready {
         out.stderr_line(&format!(
             "the faults start when `{ready}` succeeds, and last for at least one round"
         ));
@@ -297,7 +187,11 @@ fn print_programs(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
             "{} the traffic: {warnings} with --strict",
             mark(out, false)
         ));
-    } else if let Some(fault) = summary.last_fault.as_ref().filter(|_| !summary.is_service) {
+    } else if let Some(fault) = summary
+        .last_fault
+        .as_ref()
+        .filter(|_| !summary.policy.is_service)
+    {
         out.stderr_line(&format!(
             "     last fault: {fault}; --sweep tries one fault at a time"
         ));
@@ -383,52 +277,5 @@ fn faults(record: &RunRecord, timeline: &RunTimeline) -> String {
         0 => "no fault was injected".to_owned(),
         1 => format!("1 fault: {}", kinds.join(", ")),
         count => format!("{count} faults: {}", kinds.join(", ")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn command_is_judged_separately_from_applications() {
-        let mut trace = zklab_net::traffic::test_trace::TestTrace::default();
-        trace
-            .connect(1)
-            .push_lost_response(1, "delete /a")
-            .connect(2);
-        let dir = tempfile::tempdir().unwrap();
-        let mut reason = |hit: &str, missed: &str, is_service| {
-            let mut text = String::new();
-            for record in &mut trace.records {
-                let app = if record.session.is_some_and(|id| id.0 == 2) {
-                    missed
-                } else {
-                    hit
-                };
-                app.clone_into(&mut record.app);
-                text += &(serde_json::to_string(record).unwrap() + "\n");
-            }
-            std::fs::write(dir.path().join(zklab_net::relay::TRACE_FILE), text).unwrap();
-            ApplicationSummary {
-                is_service,
-                ..ApplicationSummary::read(dir.path(), true)
-            }
-            .untested_reason()
-        };
-        let command = OTHER_CLIENTS_APP_NAME;
-        assert_eq!(reason(command, command, false), None);
-        assert_eq!(reason("web", "web", false), None);
-        assert_eq!(reason("web", command, true), None);
-        assert!(
-            reason("web", command, false)
-                .unwrap()
-                .contains("reached the command")
-        );
-        assert!(
-            reason(command, "web", true)
-                .unwrap()
-                .contains("application web")
-        );
     }
 }

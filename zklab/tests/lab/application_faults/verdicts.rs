@@ -121,3 +121,18 @@ fn single_case_skips_the_usual_lines_like_the_sweep() {
         script,
     );
 }
+
+#[test]
+fn saved_run_of_a_strict_test_gets_the_same_verdict_again() {
+    for (options, exit) in [(&["--keep=all"][..], 0), (&["--keep=all", "--strict"], 4)] {
+        let lab = LabFixture::new();
+        test_script(&lab, exit, options, "true");
+
+        let again = std::process::Command::new(ZKLAB)
+            .args(["check", "runs/last", "--verdict"])
+            .current_dir(lab.dir.path())
+            .output()
+            .unwrap();
+        assert_eq!(again.status.code(), Some(exit), "{again:?}");
+    }
+}

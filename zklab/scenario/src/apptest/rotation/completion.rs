@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use zklab_net::relay::OTHER_CLIENTS_APP_NAME;
 
 use super::{ApplicationFault, FaultInjector, POLL_INTERVAL, RECOVERY_TIMEOUT};
-use crate::apptest::service::UnreachedFaults;
+use crate::artifacts::unreached::UnreachedFaults;
 
 /// Time for which a service has been connected before the next fault and before its verification,
 /// so that it can restore its ephemeral znodes and watches.

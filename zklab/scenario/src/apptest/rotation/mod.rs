@@ -30,8 +30,8 @@ use zklab_net::relay::{
 use zklab_net::traffic::sessions::{Ephemerals, completes_handshake, is_expiry};
 use zklab_net::traffic::{self, is_from_application};
 
-use super::service::UnreachedFaults;
 use crate::artifacts::record::ScheduleLine;
+use crate::artifacts::unreached::UnreachedFaults;
 use crate::executor::Executor;
 use crate::lab::Lab;
 
@@ -450,7 +450,7 @@ impl FaultInjector {
     /// Returns the time on the system clock to which the times in the trace are relative.
     fn trace_origin_us(&self) -> u64 {
         let lab = &self.executor.lab;
-        (lab.existing.as_ref()).map_or(lab.start_us, |lab| lab.start_us)
+        (lab.existing()).map_or(lab.start_us, |lab| lab.start_us)
     }
 
     fn observe(&mut self, record: &TraceRecord) {

@@ -24,12 +24,13 @@ use super::error_output::has_failed_thread;
 use super::faults::{ArmedFaults, FaultEffects};
 use super::injection::{Injection, RequestFault};
 use crate::Case;
-use crate::apptest::command::{ScratchDir, UserCommand};
-use crate::apptest::options::TestOptions;
+use crate::apptest::command::UserCommand;
 use crate::apptest::service::VERIFICATION;
+use crate::apptest::{self, AppTest};
 use crate::artifacts::output::{OutputLine, OutputRecorder};
 use crate::artifacts::record::ProgramResult;
 use crate::lab::Lab;
+use crate::program::scratch::ScratchDir;
 use crate::program::{ProgramRunner, signal_group};
 
 /// Time between SIGTERM and SIGKILL for a command that is stopped.
@@ -42,10 +43,8 @@ const TAIL_LINES: usize = 3;
 pub struct CaseTemplate {
     /// A case without steps, which describes the lab.
     pub case: Case,
-    /// The options of `zklab test` that a case cannot express.
-    pub options: TestOptions,
-    /// The user's command.
-    pub command: UserCommand,
+    /// The user's command and its checks.
+    pub test: AppTest,
 }
 
 /// How a run of the command ended.
@@ -149,7 +148,7 @@ pub(super) fn run(template: &CaseTemplate, request: RunRequest) -> Result<CaseRu
         .build()
         .doing(|| "cannot start a case".to_owned())?;
     let lab = Lab::up(
-        template.case.lab_request(now_us())?,
+        apptest::lab_request(&template.case, now_us())?,
         &template.case.progress,
     )?;
     runtime.block_on(async {
@@ -174,7 +173,7 @@ async fn run_on_lab(
     let mut run = run_command(template, lab, &faults, &programs, &mut request).await?;
     let had_outage =
         (run.effects.period).is_some_and(|period| period.fault == RequestFault::Outage);
-    let service = &template.options.service;
+    let service = &template.test.service;
     if run.end == CommandEnd::Cancelled {
         return Ok(run);
     }
@@ -213,7 +212,7 @@ async fn run_command(
 ) -> Result<CaseRun, LabError> {
     let mut recorder = OutputRecorder::new(lab.start_us);
     let start_us = now_us();
-    let mut child = spawn(&template.command, programs, &mut recorder)?;
+    let mut child = spawn(&template.test.command, programs, &mut recorder)?;
     let ended = tokio::select! {
         ended = wait_or_stop_command(&mut child, request, &faults.extra_time) => Ok(ended),
         error = faults.run() => Err(error),
@@ -245,7 +244,7 @@ async fn run_command(
         end,
         result: ProgramResult {
             step: String::new(),
-            command: template.command.text(),
+            command: template.test.command.text(),
             end: reason,
             ok: is_ok,
             ms: elapsed_ms,

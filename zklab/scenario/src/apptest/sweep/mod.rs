@@ -185,7 +185,7 @@ impl SweepConfig {
                 && run.failed_verification().is_none()
                 && run.effects.fired.contains(&true)
             {
-                let limit = (self.template.command.within).unwrap_or(case_time_limit(&run));
+                let limit = (self.template.test.command.within).unwrap_or(case_time_limit(&run));
                 let baseline = runner.run_alone_within(Vec::new(), limit).await?;
                 if baseline.result.ok {
                     usual = UsualOutput::new(baseline.lines_since(0));
@@ -257,7 +257,7 @@ impl<'s> SweepRunner<'s> {
     }
 
     async fn run_alone(&mut self, injections: Vec<Injection>) -> Result<CaseRun, LabError> {
-        let limit = self.sweep.template.command.within.unwrap_or(UNLIMITED);
+        let limit = self.sweep.template.test.command.within.unwrap_or(UNLIMITED);
         self.run_alone_within(injections, limit).await
     }
 
@@ -287,7 +287,7 @@ impl<'s> SweepRunner<'s> {
             time_left: self.deadline.saturating_duration_since(Instant::now()),
         });
 
-        let given = sweep.template.command.within;
+        let given = sweep.template.test.command.within;
         let derived = case_time_limit(baseline);
         self.observations.case_time_limit = given.unwrap_or(derived);
         self.cancel

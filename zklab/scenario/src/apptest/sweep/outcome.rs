@@ -20,7 +20,8 @@ use super::queue::{CaseResults, FailedCase};
 use super::{SweepConfig, plan};
 use crate::apptest::service::VERIFICATION;
 use crate::artifacts::output;
-use crate::artifacts::record::{ProgramResult, SWEEP_FILE_PLACEHOLDER};
+use crate::artifacts::record::ProgramResult;
+use crate::artifacts::source::RunSource;
 use crate::{ExpectationResult, RunDir, RunRecord, Verdict, shell_join};
 
 /// Notice for a sweep whose passed cases show nothing about the command's results.
@@ -483,7 +484,7 @@ impl<'s> OutcomeWriter<'s> {
         for injection in injections {
             options.extend(["--inject".into(), injection.to_string().into()]);
         }
-        if has_timed_out && self.sweep.template.command.within.is_none() {
+        if has_timed_out && self.sweep.template.test.command.within.is_none() {
             let limit = format!("{}s", self.seen.case_time_limit.as_secs() + 1);
             options.extend(["--timeout".into(), limit.into()]);
         }
@@ -586,7 +587,7 @@ impl<'s> OutcomeWriter<'s> {
 
         RunRecord {
             name: format!("The command {}", finding.message.replace('`', "")),
-            file: SWEEP_FILE_PLACEHOLDER.to_owned(),
+            file: RunSource::Sweep,
             ms: run.result.ms,
             server: run.server.clone(),
             verdict: Verdict::Failed,

@@ -182,7 +182,7 @@ fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
             let check = data.run.checks.iter().find(|check| check.rule == rule)?;
             Some(format!(
                 "{} ({} checked)",
-                check.verdict,
+                check.status,
                 format_count(check.count)
             ))
         });

@@ -85,7 +85,7 @@ pub(super) fn checks(page: &mut Markup, run_dir: &RunData) {
         let columns = ["", "guarantee", "cases checked", "description"];
         let mut table = Table::begin(page, "cards", columns);
         for check in &run_dir.run.checks {
-            let (class, word) = match check.status() {
+            let (class, word) = match check.status {
                 CheckStatus::Pass => ("mark ok", "passed"),
                 CheckStatus::Fail => ("mark fail", "VIOLATED"),
                 CheckStatus::Skipped => ("mark skip", "not checked"),
@@ -189,7 +189,7 @@ fn servers_if_mixed(run_dir: &RunData) -> Vec<(String, String)> {
 pub(super) fn environment(page: &mut Markup, run_dir: &RunData) {
     let run = &run_dir.run;
     let mut entries = vec![
-        ("scenario", run.file.clone()),
+        ("scenario", run.file.as_str().to_owned()),
         ("seed", run.seed_text()),
         ("started", time_text::format_utc(&run.started)),
         ("server", run.server.clone()),

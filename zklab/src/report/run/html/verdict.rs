@@ -208,7 +208,7 @@ fn pass_summary(run_dir: &RunData) -> String {
     let checks = run
         .checks
         .iter()
-        .filter(|check| check.status() == CheckStatus::Pass);
+        .filter(|check| check.status == CheckStatus::Pass);
     let expects = run.expects.iter().filter(|expect| expect.ok);
     let mut parts = vec![
         number(checks.count(), "check passed", "checks passed"),

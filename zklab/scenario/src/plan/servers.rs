@@ -78,7 +78,7 @@ impl ServerSelection {
     }
 
     /// Returns the nodes that do not run the default program, in a lab of `total` nodes.
-    pub(super) fn of_single_nodes(&self, total: u8) -> Vec<(NodeId, ServerKind)> {
+    pub(crate) fn of_single_nodes(&self, total: u8) -> Vec<(NodeId, ServerKind)> {
         let mut servers = BTreeMap::new();
         if let Some(other) = &self.other {
             let even = (2..=total).step_by(2);

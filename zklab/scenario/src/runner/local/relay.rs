@@ -11,11 +11,10 @@ use zklab_ensemble::fault::client::{ClientRequest, RulesReport};
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::relay::trace::TraceFollower;
-use zklab_net::relay::{ClientFault, TRACE_FILE, WORKLOAD_APP_NAME, read_trace};
+use zklab_net::relay::{TRACE_FILE, WORKLOAD_APP_NAME, read_trace};
 use zklab_net::traffic::is_from_application;
 use zklab_net::traffic::summary::TrafficAnalyzer;
 
-use super::Case;
 use crate::artifacts::RunDir;
 use crate::executor::Executor;
 use crate::lab::Lab;
@@ -24,67 +23,63 @@ use crate::plan::Plan;
 /// Interval at which the [`TrafficMonitor`] reads the trace.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Returns the client faults of the plan's steps.
-fn client_faults(plan: &Plan) -> impl Iterator<Item = &ClientFault> {
-    plan.parsed_steps()
-        .filter_map(|(_, parsed)| match &parsed.request {
-            FaultRequest::Client(ClientRequest::Inject { fault, .. }) => Some(fault),
-            _ => None,
-        })
+/// Decides which of a case's clients go through the relay.
+pub(super) struct ClientRoutes<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) info: &'a LabInfo,
+    pub(super) has_test_command: bool,
 }
 
-/// Returns true if the plan asks for the relay or has a client fault.
-pub(crate) fn is_needed(plan: &Plan) -> bool {
-    plan.lab.setup.forces_relay || client_faults(plan).next().is_some()
-}
+impl ClientRoutes<'_> {
+    /// Returns true if the case has clients other than the lab's own.
+    fn has_programs(&self) -> bool {
+        self.has_test_command || !self.info.apps.is_empty() || self.plan.has_commands()
+    }
 
-/// Returns true if the case has clients other than the lab's own.
-fn has_programs(case: &Case, info: &LabInfo) -> bool {
-    case.subject.is_some() || !info.apps.is_empty() || case.plan.has_commands()
-}
+    /// Returns true if a client fault of the plan is meant for the workload.
+    pub(super) fn has_workload_faults(&self) -> bool {
+        let is_only_client = !self.has_programs();
+        self.plan
+            .client_faults()
+            .any(|fault| is_only_client || fault.app.as_deref() == Some(WORKLOAD_APP_NAME))
+    }
 
-/// Returns true if a client fault of the plan is meant for the workload.
-pub(super) fn has_workload_faults(case: &Case, info: &LabInfo) -> bool {
-    let is_only_client = !has_programs(case, info);
-    client_faults(&case.plan)
-        .any(|fault| is_only_client || fault.app.as_deref() == Some(WORKLOAD_APP_NAME))
-}
-
-/// Returns the addresses for the workload. It uses the relay only if a step names it or the case
-/// has no other client, so that it cannot use up a fault that is meant for the user's program.
-/// Where the servers' addresses lead to the relay, its own ports set it apart from a test command.
-pub(super) fn workload_addresses(case: &Case, info: &LabInfo) -> Result<Vec<SocketAddr>, LabError> {
-    let is_relayed = has_workload_faults(case, info)
-        || case.plan.lab.setup.forces_relay && !has_programs(case, info);
-    let shares_ports = case.subject.is_some() && is_transparent(info);
-    match &info.relay {
-        Some(relay) if is_relayed || shares_ports => {
-            let addresses = relay.load.iter().map(|address| address.parse());
-            (addresses.collect::<Result<_, _>>())
-                .doing(|| "the lab reported an invalid address".to_owned())
+    /// Returns the addresses for the workload. It uses the relay only if a step names it or the case
+    /// has no other client, so that it cannot use up a fault that is meant for the user's program.
+    /// Where the servers' addresses lead to the relay, its own ports set it apart from a test command.
+    pub(super) fn workload_addresses(&self) -> Result<Vec<SocketAddr>, LabError> {
+        let is_relayed =
+            self.has_workload_faults() || self.plan.lab.setup.forces_relay && !self.has_programs();
+        let shares_ports = self.has_test_command && self.is_transparent();
+        match &self.info.relay {
+            Some(relay) if is_relayed || shares_ports => {
+                let addresses = relay.load.iter().map(|address| address.parse());
+                (addresses.collect::<Result<_, _>>())
+                    .doing(|| "the lab reported an invalid address".to_owned())
+            }
+            _ => self.info.addresses(),
         }
-        _ => info.addresses(),
     }
-}
 
-/// Returns true if the servers' own addresses lead to the relay, as in a lab that added it later.
-fn is_transparent(info: &LabInfo) -> bool {
-    let servers = info.nodes.iter().map(|node| &node.addr);
-    (info.relay.as_ref()).is_some_and(|relay| relay.hosts.iter().eq(servers))
-}
-
-/// Returns the addresses for the monitors and the probes, which bypass the relay if they can.
-pub(super) fn monitor_addresses(case: &Case, info: &LabInfo) -> Result<Vec<SocketAddr>, LabError> {
-    if is_transparent(info) {
-        return workload_addresses(case, info);
+    /// Returns true if the servers' own addresses lead to the relay, as in a lab that added it later.
+    fn is_transparent(&self) -> bool {
+        let servers = self.info.nodes.iter().map(|node| &node.addr);
+        (self.info.relay.as_ref()).is_some_and(|relay| relay.hosts.iter().eq(servers))
     }
-    info.addresses()
-}
 
-/// Returns true if the monitors could use up a client fault that is meant for the workload.
-pub(super) fn do_monitors_share_faults(case: &Case, info: &LabInfo) -> bool {
-    // A running lab without a relay adds a transparent one at its first client fault.
-    has_workload_faults(case, info) && (info.relay.is_none() || is_transparent(info))
+    /// Returns the addresses for the monitors and the probes, which bypass the relay if they can.
+    pub(super) fn monitor_addresses(&self) -> Result<Vec<SocketAddr>, LabError> {
+        if self.is_transparent() {
+            return self.workload_addresses();
+        }
+        self.info.addresses()
+    }
+
+    /// Returns true if the monitors could use up a client fault that is meant for the workload.
+    pub(super) fn do_monitors_share_faults(&self) -> bool {
+        // A running lab without a relay adds a transparent one at its first client fault.
+        self.has_workload_faults() && (self.info.relay.is_none() || self.is_transparent())
+    }
 }
 
 /// Allows `pause-client` to pause the programs that this process starts.
@@ -105,7 +100,7 @@ pub(super) async fn collect_relay_results(
     run_dir: &RunDir,
 ) -> Result<(), LabError> {
     let lab = &executor.lab;
-    if info.relay.is_none() && !is_needed(&executor.plan) {
+    if info.relay.is_none() && !executor.plan.needs_relay() {
         return Ok(());
     }
 

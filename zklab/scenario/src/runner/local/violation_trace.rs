@@ -97,7 +97,7 @@ mod tests {
     fn collects_zxids_of_failed_checks() {
         let check = |verdict: &str, message: &str, witness: Vec<Value>| CheckResult {
             rule: "acked-writes".to_owned(),
-            verdict: verdict.to_owned(),
+            status: serde_json::from_value(verdict.into()).unwrap(),
             count: 1,
             ms: 0.0,
             message: message.to_owned(),

@@ -38,7 +38,7 @@ pub(super) async fn record(
     }
 
     // An existing lab must keep running, and its trace has other times than the run.
-    if lab.existing.is_some() {
+    if lab.existing().is_some() {
         facts.data.logs = Some(CheckResult::skipped(LOGS, EXISTING_LAB_SKIP_REASON));
         return;
     }
