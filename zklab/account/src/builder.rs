@@ -15,10 +15,10 @@ use crate::catch_ups::CatchUpTracker;
 use crate::election_recorder::ElectionRecorder;
 use crate::elections::{ElectionFacts, is_transfer};
 use crate::joins::JoinTracker;
-use crate::state::{EnsembleState, parse_link};
+use crate::model::{Account, Election, Outage, QuotedWarning, are_simultaneous, length_us};
+use crate::state::{EnsembleState, may_delay_replication, parse_link};
 use crate::steps::StepList;
 use crate::waits::WaitLog;
-use crate::{Account, Election, Outage, QuotedWarning, are_simultaneous, length_us};
 
 const UNRECORDED_NOTE: &str = "the clients' waits and the state of the links were not recorded, so \
                                times around a partition may be inexact";
@@ -287,7 +287,7 @@ impl AccountBuilder {
         record.healed_us = Some(t_us).filter(|us| *us > record.at_us);
         self.on_heal(t_us);
 
-        if crate::may_delay_replication(fault) {
+        if may_delay_replication(fault) {
             let delayed = self.nodes_delayed_by(&fault.nodes, &fault.links);
             self.catch_ups.on_heal(t_us, &delayed, step);
         }

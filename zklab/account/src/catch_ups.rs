@@ -10,8 +10,8 @@ use zklab_base::event::election::{CatchUp, ElectionRecord, count_between};
 use zklab_base::event::{HexZxid, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 
-use crate::state::{EnsembleState, Obstacle, has_reached};
-use crate::{CatchUpCause, IncidentStep, NodeCatchUp, is_heal};
+use crate::model::{CatchUpCause, IncidentStep, NodeCatchUp};
+use crate::state::{EnsembleState, Obstacle, has_reached, is_heal};
 
 /// Catch-up that has not ended.
 #[derive(Debug)]

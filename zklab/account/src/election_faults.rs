@@ -9,7 +9,8 @@ use zklab_base::event::{FaultDetails, FaultKind, LabEventKind};
 use zklab_base::id::NodeId;
 
 use crate::fault_periods::{FaultChange, FaultPeriod, FaultPeriods};
-use crate::{join_names, server_links};
+use crate::state::server_links;
+use crate::text::join_names;
 
 /// The faults that are active, or have been since the last election.
 #[derive(Debug, Default)]

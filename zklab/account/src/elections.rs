@@ -7,8 +7,8 @@ use zklab_base::event::{HexZxid, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 
 use crate::election_recorder::ElectionRecorder;
+use crate::model::{Election, LostHistory};
 use crate::state::EnsembleState;
-use crate::{Election, LostHistory};
 
 /// The reasons with which a leader of zkd steps down in favor of another server.
 const TRANSFER_REASONS: [&str; 2] = [

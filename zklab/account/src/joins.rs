@@ -6,51 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use zkd_proto::event::SyncMode;
 use zklab_base::event::{DeliveryStatus, EventSource, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 
-use crate::IncidentStep;
+use crate::model::{IncidentStep, JoinAttempt, JoinOutcome};
 use crate::state::{EnsembleState, Obstacle};
-
-/// One attempt of a learner to join its leader.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct JoinAttempt {
-    /// The learner.
-    pub node: NodeId,
-    /// When the learner had chosen its leader.
-    pub from_us: u64,
-    /// End of the attempt, unless it has not ended.
-    pub to_us: Option<u64>,
-    /// How the attempt has ended.
-    pub outcome: JoinOutcome,
-    /// The kind of synchronization, if one was seen to begin.
-    pub mode: Option<SyncMode>,
-    /// The learner's `initLimit`, if it is known.
-    pub init_limit_us: Option<u64>,
-}
-
-/// Result of a [`JoinAttempt`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum JoinOutcome {
-    /// The attempt has not ended.
-    Pending,
-    /// The learner serves.
-    Joined,
-    /// The learner has given up, with its reason.
-    Abandoned(String),
-    /// The learner's process has ended.
-    Interrupted,
-}
-
-impl JoinAttempt {
-    /// Returns the duration. An attempt that has not ended lasts until `end_us`.
-    pub fn length_us(&self, end_us: u64) -> u64 {
-        self.to_us.unwrap_or(end_us).saturating_sub(self.from_us)
-    }
-}
 
 /// An attempt that has not ended.
 #[derive(Debug)]

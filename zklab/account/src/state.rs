@@ -126,6 +126,22 @@ pub fn has_reached(goal: HexZxid, epoch: i64, zxid: Option<HexZxid>) -> bool {
     zxid.max(Some(start_of_epoch)) >= Some(goal)
 }
 
+/// Returns true for the events after which the lab records the leader's zxid, and when each server
+/// reaches it.
+pub fn is_heal(event: &LabEvent) -> bool {
+    match &event.kind {
+        LabEventKind::FaultOff(fault) => may_delay_replication(fault),
+        LabEventKind::LinksCut { .. } | LabEventKind::NodeContinued => true,
+        _ => false,
+    }
+}
+
+/// Returns true if a fault can leave a server behind that keeps running.
+pub(crate) fn may_delay_replication(fault: &FaultDetails) -> bool {
+    let hits_servers = !fault.nodes.is_empty() || server_links(fault).next().is_some();
+    hits_servers && fault.what != FaultKind::Client && !fault.what.ends_processes()
+}
+
 impl EnsembleState {
     /// Applies an event. Returns false if the event cannot have changed the state.
     pub fn observe(&mut self, event: &LabEvent) -> bool {

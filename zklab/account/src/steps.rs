@@ -1,7 +1,7 @@
 //! Stores the steps of an account with their outages, and groups them into incidents. Other modules
 //! refer to a step by its index.
 
-use crate::{Incident, IncidentStep, Outage};
+use crate::model::{Incident, IncidentStep, Outage};
 
 /// The steps so far, in time order.
 #[derive(Debug, Default)]

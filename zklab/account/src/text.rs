@@ -6,7 +6,7 @@ use zkd_proto::event::SyncMode;
 use zklab_base::event::election::Criterion;
 use zklab_base::time_text::format_duration;
 
-use crate::{
+use crate::model::{
     Account, CatchUpCause, Election, JoinAttempt, JoinOutcome, NodeCatchUp, Outage, OwnerGap,
     QuotedWarning, length_us,
 };

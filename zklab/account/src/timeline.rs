@@ -9,9 +9,9 @@ use std::ops::Range;
 use zklab_base::event::ClientWait;
 use zklab_base::time_text::{format_duration, format_offset};
 
-use crate::text::{describe_group, group_catch_ups, so_far};
+use crate::model::{Account, CatchUpCause, IncidentStep, are_simultaneous, length_us};
+use crate::text::{describe_group, group_catch_ups, join_names, so_far};
 use crate::waits::longest_by_group;
-use crate::{Account, CatchUpCause, IncidentStep, are_simultaneous, join_names, length_us};
 
 /// Subject of a [`TimelineLine`]. Lines of one moment have this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,7 +6,7 @@ use std::ops::Range;
 use zklab_base::event::ClientWait;
 use zklab_base::id::NodeId;
 
-use crate::length_us;
+use crate::model::length_us;
 
 /// The waits and the write pauses that have ended.
 #[derive(Debug, Default)]

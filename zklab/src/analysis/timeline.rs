@@ -3,15 +3,14 @@
 
 use std::ops::Range;
 
+use zklab_account::Account;
+use zklab_account::views::elections::{self, Election};
 use zklab_base::event::{
     ClientWait, EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role,
 };
-use zklab_ensemble::account::Account;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::Sample;
 use zklab_scenario::artifacts::upgrade::own_account;
-
-use super::elections::{self, Election};
 
 /// State of a node, as a timeline lane displays it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

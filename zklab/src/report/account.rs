@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use serde_json::{Value, json};
+use zklab_account::{Account, LineKind, TimelineLine, length_us};
 use zklab_base::time_text::{format_offset, format_time_of_day};
-use zklab_ensemble::account::{Account, LineKind, TimelineLine, length_us};
 use zklab_scenario::artifacts::load_series::LoadSeries;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 

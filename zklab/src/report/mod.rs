@@ -20,6 +20,7 @@ use zklab_ensemble::node::secrets::HIDDEN;
 use zklab_scenario::shell_join;
 
 use self::terminal::color::Colorizer;
+
 pub(crate) use crate::analysis::rule_text::capitalize;
 
 /// Writer of results and messages in the format that the global options select.
@@ -229,7 +230,7 @@ impl Printer {
 /// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
 #[must_use]
 pub(crate) fn format_bytes(count: u64) -> String {
-    zklab_ensemble::account::format_size(count)
+    zklab_account::format_size(count)
 }
 
 /// Formats an uptime in milliseconds as `41s`, `2m04s` or `3h20m`.

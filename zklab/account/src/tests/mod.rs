@@ -4,9 +4,12 @@ mod joins;
 mod outages;
 mod timeline;
 
+use std::ops::Range;
+
 use serde_json::{Value, json};
 use zkd_proto::prng::Prng;
 use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
 use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome};
 
 use crate::write_pause::WriteWaits;

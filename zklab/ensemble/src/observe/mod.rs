@@ -1,5 +1,5 @@
-//! External observation of an ensemble: elections reconstructed from packets and split into phases,
-//! the messages about each transaction, and host stalls.
+//! External observation of an ensemble: elections reconstructed from packets, the messages about
+//! each transaction, and host stalls.
 
 pub mod elections;
 pub mod imported_znodes;

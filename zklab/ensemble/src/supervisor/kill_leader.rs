@@ -7,6 +7,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 use zkd_proto::ids::Zxid;
+use zklab_account::views::waterfall::{self, LeaderKill, PhaseAnalysis, Phases};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::election::ElectionRecord;
@@ -29,7 +30,7 @@ use crate::fault::request::FaultRequest;
 use crate::fault::signal::{self, Termination};
 use crate::fault::timer::HealTimer;
 use crate::load::writers::{ContinuousWriters, ReadBack};
-use crate::observe::waterfall::{self, LeaderKill, PhaseAnalysis, Phases, Reelection};
+use crate::observe::waterfall::Reelection;
 
 /// Maximum time for all clients and servers to recover after the first client has.
 const ALL_CLIENTS_RECOVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -247,7 +248,8 @@ async fn kill_once(
         victim,
         old_epoch,
         t_us: ensemble.event_log.since_start(killed_us),
-        ack,
+        ack_zxid: ack.zxid,
+        ack_node: ack.node,
         ack_t_us: ensemble.event_log.since_start(ack.at_us),
         new_leader,
     };

@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use serde_json::Value;
+use zklab_account::epochs::EpochTracker;
 use zklab_base::error::LabError;
 use zklab_base::event::{EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_base::id::{NodeId, VotingRole};
-use zklab_ensemble::cluster::epochs::EpochTracker;
 use zklab_ensemble::cluster::faults::Fault;
 use zklab_ensemble::cluster::poll::PollHistory;
 use zklab_ensemble::cluster::status::{self, FaultStatus, NodeState, NodeStatus, Status};

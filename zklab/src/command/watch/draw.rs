@@ -5,9 +5,9 @@
 use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
+use zklab_account::LineKind;
 use zklab_base::event::{FaultKind, LabEventKind};
 use zklab_base::time_text::{format_exact_offset, format_ms, format_offset};
-use zklab_ensemble::account::LineKind;
 use zklab_ensemble::cluster::status::{NodeStatus, Status};
 
 use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use zklab_account::TimelineLine;
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind, Role};
-use zklab_ensemble::account::TimelineLine;
 use zklab_ensemble::cluster::status::{NodeState, NodeStatus, Status};
 use zklab_ensemble::supervisor::protocol::LabInfo;
 

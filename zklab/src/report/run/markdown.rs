@@ -2,8 +2,8 @@
 //! table.
 
 use anstream::adapter::strip_str;
+use zklab_account::Account;
 use zklab_base::time_text::{format_ms, format_offset};
-use zklab_ensemble::account::Account;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::ProgramResult;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};

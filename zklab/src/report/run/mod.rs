@@ -33,7 +33,6 @@ pub(crate) use self::markdown::markdown_of_cases;
 pub use self::markdown::{comparison, comparison_markdown, markdown};
 pub use self::table::table;
 pub(crate) use self::totals::{Totals, describe_attempts};
-pub use crate::analysis::elections::{DiagramRow, Election, ElectionOutcome, RowKind};
 use crate::analysis::root_cause::RootCause;
 pub use crate::analysis::timeline::{
     EpochStart, FaultSpan, HostStall, LagSeries, NodeDisplayState, RunTimeline, StateSpan,

@@ -6,6 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use zklab_account::views::elections::{self, ElectionOutcome};
+use zklab_account::views::playback;
 use zklab_base::event::LabEventKind;
 
 use super::*;
@@ -199,6 +201,24 @@ fn timeline_has_lanes_faults_and_elections() {
 }
 
 #[test]
+fn real_run_with_events_removed_gives_ordered_frames() {
+    let all = RunData::read(&failing()).unwrap().events;
+    for (period, offset) in (2..9).flat_map(|period| (0..=period).map(move |at| (period, at))) {
+        let kept = (0..).zip(&all).filter(|(at, _)| at % period != offset);
+        let events = Vec::from_iter(kept.map(|(_, event)| event.clone()));
+        let (records, _) = elections::replay(&events);
+
+        for playback in playback::playbacks(&events, &elections::list(&events), &records) {
+            let playback = json!(playback);
+            let frames = playback["frames"].as_array().unwrap();
+            assert!(frames.is_sorted_by_key(|frame| frame["t_us"].as_u64().unwrap()));
+            // The run has recorded no packets.
+            assert!(frames.iter().all(|frame| frame["messages"] == json!([])));
+        }
+    }
+}
+
+#[test]
 fn messages_become_rows_and_lost_ones_are_marked() {
     let message = |t_us: u64, from: &str, to: &str, msg: &str, delivery: &str| {
         test_event(
@@ -217,7 +237,7 @@ fn messages_become_rows_and_lost_ones_are_marked() {
             json!({"t_us": 30, "node": "n5", "src": "wire", "kind": "leader.elected", "epoch": 2}),
         ),
     ];
-    let elections = crate::analysis::elections::list(&events);
+    let elections = elections::list(&events);
     let [election] = elections.as_slice() else {
         panic!("{elections:?}");
     };

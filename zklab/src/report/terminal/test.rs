@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use zklab_account::views::elections::ElectionOutcome;
 use zklab_base::event::FaultKind;
 use zklab_base::time_text::format_ms;
 use zklab_net::traffic::count_noun;
@@ -17,7 +18,7 @@ use zklab_scenario::{ApplicationSummary, Case, RunRecord, Verdict};
 
 use super::test_failure::FailureContext;
 use crate::report::account::FailureAccount;
-use crate::report::run::{ElectionOutcome, RunData, RunTimeline};
+use crate::report::run::{RunData, RunTimeline};
 use crate::report::{Printer, takeover};
 
 /// An election that produced a leader.

@@ -1,6 +1,6 @@
 //! The account at the start of a report: the timeline in words.
 
-use zklab_ensemble::account::Account;
+use zklab_account::Account;
 
 use crate::report::account::{AccountRow, FailureAccount, RowStyle, all_rows};
 use crate::report::capitalize;

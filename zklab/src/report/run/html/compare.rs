@@ -1,5 +1,6 @@
 //! Compares several runs, such as one scenario on different servers, or before and after a change.
 
+use zklab_account::views::elections::ElectionOutcome;
 use zklab_base::time_text::{format_duration, format_ms};
 use zklab_scenario::LoadRecord;
 use zklab_scenario::artifacts::availability::{Availability, FIGURE_TITLES};
@@ -7,7 +8,6 @@ use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use super::{end, timeline};
-use crate::analysis::elections::ElectionOutcome;
 use crate::analysis::timeline::RunTimeline;
 use crate::analysis::{rule_text, time_text};
 use crate::report::markup::Markup;

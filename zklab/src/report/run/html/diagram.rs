@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use zklab_account::views::elections::{self, DiagramRow, Election, ElectionOutcome, RowKind};
+use zklab_account::views::playback::playbacks;
+use zklab_account::{Account, NodeCatchUp, length_us};
 use zklab_base::event::LabEvent;
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::time_text::{format_duration, format_exact_offset};
-use zklab_ensemble::account::{Account, NodeCatchUp, length_us};
 
 use super::election_summary;
 use super::player::{self, ElectionFocus};
-use crate::analysis::elections::{self, DiagramRow, Election, ElectionOutcome, RowKind};
-use crate::analysis::playback::playbacks;
 use crate::analysis::timeline::RunTimeline;
 use crate::report::markup::{Markup, format_coordinate};
 

@@ -1,9 +1,9 @@
-//! Embeds the election player. `analysis::playback` computes its frames, and `player.js` draws them.
+//! Embeds the election player. `views::playback` computes its frames, and `player.js` draws them.
 
+use zklab_account::views::elections::Election;
+use zklab_account::views::playback::Playback;
 use zklab_base::event::election::ElectionRecord;
 
-use crate::analysis::elections::Election;
-use crate::analysis::playback::Playback;
 use crate::report::markup::Markup;
 
 /// The player's style sheet.

@@ -1,8 +1,8 @@
 //! Draws one lane per node with its states over time, the quorum and the epochs below them, and
 //! host stalls in the background.
 
+use zklab_account::length_us;
 use zklab_base::time_text::{format_duration, format_exact_offset};
-use zklab_ensemble::account::length_us;
 
 use super::super::canvas::{Canvas, bar};
 use crate::analysis::timeline::{HostStall, NodeDisplayState, RunTimeline, TimelineLane};

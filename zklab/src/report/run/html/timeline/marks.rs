@@ -1,11 +1,12 @@
 //! Draws the markers that cross all lanes: elections, each with a number that links to its diagram,
 //! and the operations that prove the violation.
 
+use zklab_account::views::elections::{Election, ElectionOutcome};
+use zklab_base::time_text::format_exact_offset;
+
 use super::super::canvas::{Canvas, bar};
-use crate::analysis::elections::{Election, ElectionOutcome};
 use crate::analysis::witness::WitnessEntry;
 use crate::report::markup::format_coordinate;
-use zklab_base::time_text::format_exact_offset;
 
 /// Draws a line across all lanes for each election that produced a leader.
 pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (f64, f64)) {

@@ -6,8 +6,9 @@ use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{
     DeliveryStatus, EventSource, LabEvent, LabEventKind, Role, WireMessageDetails, sync_mode_name,
 };
-use zklab_ensemble::account::Account;
-use zklab_ensemble::account::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
+
+use crate::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
+use crate::model::Account;
 
 /// Outcome of an election.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,12 +81,12 @@ pub struct Election {
     /// Time of the election's first event.
     pub from_us: u64,
     /// Time of the fault that hit the previous leader, if one did.
-    pub(crate) fault_us: Option<u64>,
+    pub fault_us: Option<u64>,
     /// Index of the election's record, if a new leader was established.
-    pub(crate) record: Option<usize>,
+    pub record: Option<usize>,
     /// Number of the election among those that the account counts, from 1. The first leader and
     /// that of a run's final restart have none.
-    pub(crate) number: Option<usize>,
+    pub number: Option<usize>,
     /// Time of the election's last event.
     pub to_us: u64,
     /// Reason why the election started.
@@ -102,31 +103,28 @@ pub struct Election {
 
 impl Election {
     /// Returns the time from which durations count: that of the fault, or else of the first event.
-    pub(crate) fn origin_us(&self) -> u64 {
+    pub fn origin_us(&self) -> u64 {
         self.fault_us.unwrap_or(self.from_us)
     }
 
     /// Returns the election's number, or a dash if the account does not count it.
-    pub(crate) fn label(&self) -> String {
+    pub fn label(&self) -> String {
         (self.number).map_or_else(|| "–".to_owned(), |number| number.to_string())
     }
 
     /// Returns true if a new leader was established, unlike in a rejoin.
-    pub(crate) fn is_won(&self) -> bool {
+    pub fn is_won(&self) -> bool {
         matches!(self.end, ElectionOutcome::Won { .. })
     }
 
     /// Returns the election's record, if a new leader was established.
-    pub(crate) fn record_in<'r>(
-        &self,
-        records: &'r [ElectionRecord],
-    ) -> Option<&'r ElectionRecord> {
+    pub fn record_in<'r>(&self, records: &'r [ElectionRecord]) -> Option<&'r ElectionRecord> {
         records.get(self.record?)
     }
 }
 
 /// Gives each election the number that it has in `account`.
-pub(crate) fn number_as_in(account: &Account, elections: &mut [Election]) {
+pub fn number_as_in(account: &Account, elections: &mut [Election]) {
     let first = account.first_leader.iter().map(|first| (None, first));
     let counted = (1..).map(Some).zip(account.elections());
 
@@ -145,7 +143,7 @@ pub(crate) fn number_as_in(account: &Account, elections: &mut [Election]) {
 }
 
 /// Returns the record of each election that produced a leader, and the periods without a leader.
-pub(crate) fn replay(events: &[LabEvent]) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
+pub fn replay(events: &[LabEvent]) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
     let mut recorder = ElectionRecorder::default();
     for event in events {
         recorder.observe(event.t_us, event.node, event.src, &event.kind);
@@ -155,7 +153,7 @@ pub(crate) fn replay(events: &[LabEvent]) -> (Vec<ElectionRecord>, Vec<LookingPe
 
 /// Returns the elections and the rejoins, in the order of their starts.
 #[must_use]
-pub(crate) fn list(events: &[LabEvent]) -> Vec<Election> {
+pub fn list(events: &[LabEvent]) -> Vec<Election> {
     // Skip events derived from packets for the servers that have their own event feed.
     let with_feed: BTreeSet<_> = events
         .iter()

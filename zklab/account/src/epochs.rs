@@ -25,7 +25,7 @@ pub struct EpochTracker {
 
 impl EpochTracker {
     /// Like [`Self::event_if_new_epoch`], but also detects an epoch whose number is used again.
-    pub(crate) fn observe(
+    pub fn observe(
         &mut self,
         at_us: u64,
         node: NodeId,

@@ -1,15 +1,12 @@
-//! Tests of the frames, on scripted events and on a real run with events removed.
-
-use std::path::Path;
+//! Tests of the frames, on scripted events.
 
 use serde_json::{Value, json};
 use zklab_base::event::LabEvent;
-use zklab_scenario::artifacts::read::RunData;
+use zklab_base::id::NodeId;
 
 use super::frame::ServerCard;
 use super::*;
-use crate::analysis::elections;
-use crate::analysis::test_events::test_event;
+use crate::views::elections;
 
 /// n3 leads and is cut off with two transactions of its own. n1 lags, and n4 is an observer.
 const FAILOVER: &str = r#"
@@ -49,12 +46,12 @@ fn events_of(script: &str, pace_us: u64) -> Vec<LabEvent> {
     let event = |(number, line): (u64, &str)| {
         let mut words = line.split_whitespace();
         let (node, src, kind) = (words.next()?, words.next()?, words.next()?);
-        let mut event = json!({"t_us": number * pace_us, "node": Some(node).filter(|node| *node != "-"), "from": node, "src": src,
+        let mut event = json!({"v": 1, "seq": 0, "lab": "", "t_us": number * pace_us, "node": Some(node).filter(|node| *node != "-"), "from": node, "src": src,
             "kind": kind, "fate": "delivered"});
         for (key, value) in words.filter_map(|word| word.split_once('=')) {
             event[key] = value.parse::<Value>().unwrap_or_else(|_| value.into());
         }
-        Some(test_event(event))
+        Some(serde_json::from_value(event).unwrap())
     };
     (0..).zip(script.lines()).filter_map(event).collect()
 }
@@ -286,21 +283,17 @@ fn no_message_is_drawn_without_packets() {
 
 #[test]
 fn incomplete_events_give_ordered_frames_of_recorded_messages() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/report/failing");
-    for all in [
-        RunData::read(&dir).unwrap().events,
-        events_of(FAILOVER, 100),
-    ] {
-        for (period, offset) in (2..9).flat_map(|period| (0..=period).map(move |at| (period, at))) {
-            let kept = (0..).zip(&all).filter(|(at, _)| at % period != offset);
-            let events = Vec::from_iter(kept.map(|(_, event)| event.clone()));
-            for Playback { frames, .. } in play_all(&events) {
-                assert!(frames.is_sorted_by_key(|frame| frame.t_us));
-                for drawn in frames.iter().flat_map(|frame| &frame.messages) {
-                    let ends = [drawn.from, drawn.to].map(|id| id.to_string());
-                    let mut same = events.iter().filter(|one| one.t_us == drawn.t_us);
-                    assert!(same.any(|one| matches!(&one.kind, LabEventKind::WireMessage(sent) if [sent.from, sent.to].map(String::from) == ends)));
-                }
+    let all = events_of(FAILOVER, 100);
+    for (period, offset) in (2..9).flat_map(|period| (0..=period).map(move |at| (period, at))) {
+        let kept = (0..).zip(&all).filter(|(at, _)| at % period != offset);
+        let events = Vec::from_iter(kept.map(|(_, event)| event.clone()));
+        for Playback { frames, .. } in play_all(&events) {
+            assert!(frames.is_sorted_by_key(|frame| frame.t_us));
+            for drawn in frames.iter().flat_map(|frame| &frame.messages) {
+                assert!(events.iter().any(|event| {
+                    matches!(&event.kind, LabEventKind::WireMessage(sent)
+                        if (event.t_us, sent.from, sent.to) == (drawn.t_us, drawn.from, drawn.to))
+                }));
             }
         }
     }

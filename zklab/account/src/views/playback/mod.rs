@@ -8,6 +8,7 @@
 
 mod frame;
 mod narration;
+mod scene;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -16,16 +17,16 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::{HexZxid, LabEvent, LabEventKind, WireMessageDetails};
-use zklab_base::id::NodeId;
+use zklab_base::event::{HexZxid, LabEvent, LabEventKind};
 
 use self::frame::{Frame, Phase};
-use self::state::{Action, EnsembleState, Topic};
-use super::elections::{Election, ElectionOutcome};
+use self::scene::{Scene, Step};
+use self::state::{EnsembleState, Topic};
+use super::elections::Election;
 
 /// The frames of one election, rejoin or vote without a result.
 #[derive(Debug, Serialize)]
-pub(crate) struct Playback {
+pub struct Playback {
     /// The zxids of all frames in ascending order. The drawn length of a log is its rank here.
     zxids: BTreeSet<HexZxid>,
     /// Why no message is drawn, if none was recorded.
@@ -33,86 +34,8 @@ pub(crate) struct Playback {
     frames: Vec<Frame>,
 }
 
-/// Consecutive actions on one topic, and the messages that arrived since the previous step.
-struct Step<'e> {
-    topic: Topic,
-    actions: Vec<Action>,
-    messages: Vec<(u64, &'e WireMessageDetails)>,
-    /// Time of the last action.
-    t_us: u64,
-    /// The state after the last action.
-    state: EnsembleState<'e>,
-}
-
-impl Step<'_> {
-    fn actors(&self) -> BTreeSet<NodeId> {
-        self.actions.iter().filter_map(|one| one.actor).collect()
-    }
-}
-
-/// An election, and the interval of the run that its playback covers.
-struct Scene<'e> {
-    election: &'e Election,
-    record: Option<&'e ElectionRecord>,
-    from_us: u64,
-    to_us: u64,
-}
-
-impl<'e> Scene<'e> {
-    /// Starts at the leader's fault. Like the record, the scene includes the first synchronization
-    /// of each server that missed the election, unless another fault or a new server comes first.
-    fn of(
-        election: &'e Election,
-        all: &[Election],
-        records: &'e [ElectionRecord],
-        events: &[LabEvent],
-    ) -> Self {
-        let record = election.record_in(records);
-        let next = all
-            .iter()
-            .find(|other| other.is_won() && other.from_us > election.from_us);
-        let later = &events[events.partition_point(|event| event.t_us <= election.to_us)..];
-        let interruption = later.iter().find(|event| {
-            matches!(
-                event.kind,
-                LabEventKind::FaultOn(_) | LabEventKind::NodeAdded { .. }
-            )
-        });
-
-        let rejoin_end_us = |node: String| {
-            let joins = all
-                .iter()
-                .filter(|join| join.end == ElectionOutcome::Joined);
-            let own = joins.filter(|join| join.looking.contains(&node));
-            own.map(|join| join.to_us)
-                .find(|us| *us > election.from_us && next.is_none_or(|next| *us < next.from_us))
-        };
-        let late = record.into_iter().flat_map(|record| {
-            let absent = record.absent.iter().map(|(id, _)| id);
-            absent.chain(&record.observers).map(ToString::to_string)
-        });
-        let ends = late
-            .filter(|node| !election.looking.contains(node))
-            .filter_map(rejoin_end_us)
-            .chain(record.and_then(|record| record.caught_up_us))
-            .filter(|us| interruption.is_none_or(|event| *us < event.t_us));
-
-        Self {
-            election,
-            record,
-            from_us: (record.and_then(|record| record.fault_us)).unwrap_or(election.from_us),
-            to_us: ends.fold(election.to_us, u64::max),
-        }
-    }
-
-    /// Returns true for all servers in an election, and otherwise for the LOOKING one.
-    fn is_about(&self, id: NodeId) -> bool {
-        self.record.is_some() || self.election.looking.contains(&id.to_string())
-    }
-}
-
 /// Returns the playback of each of `elections`, in the same order.
-pub(crate) fn playbacks(
+pub fn playbacks(
     events: &[LabEvent],
     elections: &[Election],
     records: &[ElectionRecord],

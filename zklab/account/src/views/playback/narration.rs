@@ -7,11 +7,11 @@ use zkd_proto::ids::Zxid;
 use zklab_base::event::election::{CatchUp, Criterion, ElectionRecord};
 use zklab_base::event::{DeliveryStatus, FaultDetails, FaultKind};
 use zklab_base::id::NodeId;
-use zklab_ensemble::account::server_links;
 
+use super::scene::{Scene, Step};
 use super::state::{Cause, EnsembleState, Stage, Topic};
-use super::{Scene, Step};
-use crate::analysis::elections::ElectionOutcome;
+use crate::state::server_links;
+use crate::views::elections::ElectionOutcome;
 
 type Servers = BTreeSet<NodeId>;
 

@@ -8,8 +8,9 @@ use zklab_base::event::election::CatchUp;
 use zklab_base::event::{DeliveryStatus, HexZxid, Role, WireMessageDetails};
 use zklab_base::id::NodeId;
 
+use super::narration;
+use super::scene::{Scene, Step};
 use super::state::{EnsembleState, ServerState, Stage, Topic};
-use super::{Scene, Step, narration};
 
 /// Time for reading one word: 200 words a minute.
 const WORD_MS: usize = 300;

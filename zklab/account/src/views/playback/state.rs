@@ -10,8 +10,9 @@ use zklab_base::event::{
     WireMessageDetails,
 };
 use zklab_base::id::{NodeId, VotingRole};
-use zklab_ensemble::account::fault_periods::{FaultChange, FaultPeriods};
-use zklab_ensemble::account::server_links;
+
+use crate::fault_periods::{FaultChange, FaultPeriods};
+use crate::state::server_links;
 
 /// Subject of a step. A node in a variant is the candidate or the leader, and a number its epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
