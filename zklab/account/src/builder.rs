@@ -8,7 +8,7 @@ use std::ops::Range;
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{ClientWait, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_base::exit_reason::ExitReason;
-use zklab_base::id::NodeId;
+use zklab_base::id::{NodeId, VotingRole};
 
 use crate::active::{ActiveId, ActiveStep, ActiveSteps};
 use crate::catch_ups::CatchUpTracker;
@@ -68,9 +68,9 @@ pub struct AccountBuilder {
 
 impl AccountBuilder {
     /// Creates a builder whose election records know the lab's members from the start.
-    pub fn with_recorder(recorder: ElectionRecorder) -> Self {
+    pub fn with_members(members: impl IntoIterator<Item = (NodeId, VotingRole)>) -> Self {
         Self {
-            recorder,
+            recorder: ElectionRecorder::new(members),
             ..Self::default()
         }
     }
@@ -110,12 +110,12 @@ impl AccountBuilder {
     /// Processes one event.
     pub fn observe(&mut self, event: &LabEvent) {
         let t_us = event.t_us;
-        (self.recorder).observe(t_us, event.node, event.src, &event.kind);
         self.keep_for_applications(event);
 
         let was_running = event.node.is_some_and(|node| self.state.is_running(node));
         let was_serving = (event.node).is_some_and(|node| self.state.claims_to_serve(node));
-        let has_changed = self.state.observe(event);
+        let reading = self.state.observe(event);
+        self.recorder.observe(event, &reading);
         self.elections.observe(event, &self.state);
 
         let records = self.recorder.records();
@@ -145,13 +145,13 @@ impl AccountBuilder {
         }
 
         let is_step = matches!(event.kind, LabEventKind::AppEnded { .. });
-        if has_changed || has_progressed || is_step {
+        if reading.may_change_quorum || has_progressed || is_step {
             self.update(event, leaving_step);
         }
         self.back_date_outage();
 
         let step = event.node.and_then(|node| self.step_of_return(node));
-        (self.joins).observe(event, &self.state, step, &mut self.list.steps);
+        (self.joins).observe(event, &reading, &self.state, step, &mut self.list.steps);
     }
 
     /// Returns the step after which a server has to join a leader.

@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 
 use zkd_proto::event::SyncMode;
-use zklab_base::event::{DeliveryStatus, EventSource, LabEvent, LabEventKind, Role};
+use zklab_base::event::{DeliveryStatus, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 
 use crate::model::{IncidentStep, JoinAttempt, JoinOutcome};
+use crate::sources::Reading;
 use crate::state::{EnsembleState, Obstacle};
 
 /// An attempt that has not ended.
@@ -33,6 +34,7 @@ impl JoinTracker {
     pub(crate) fn observe(
         &mut self,
         event: &LabEvent,
+        reading: &Reading,
         state: &EnsembleState,
         step: Option<usize>,
         steps: &mut [IncidentStep],
@@ -43,19 +45,15 @@ impl JoinTracker {
             steps[open.step].joins[open.index].mode = Some(mode);
         }
 
-        // A server's own feed takes precedence over its packets.
-        let Some(node) = event.node else {
+        let Some(node) = event.node.filter(|_| !reading.is_repeated()) else {
             return;
         };
-        if event.src == EventSource::Wire && state.has_feed(node) {
-            return;
-        }
 
         let is_down = state.obstacle(node) == Some(Obstacle::Down);
         let outcome = if is_down {
             Some(JoinOutcome::Interrupted)
         } else {
-            outcome_of(event)
+            outcome_of(event, reading)
         };
         if let Some(mut outcome) = outcome
             && let Some(open) = self.0.remove(&node)
@@ -104,13 +102,13 @@ fn is_start(kind: &LabEventKind) -> bool {
 }
 
 /// Returns how the event ends an attempt of its server, if it does.
-fn outcome_of(event: &LabEvent) -> Option<JoinOutcome> {
+fn outcome_of(event: &LabEvent, reading: &Reading) -> Option<JoinOutcome> {
     let why = match &event.kind {
         LabEventKind::NodeServing { .. } | LabEventKind::UpToDate { .. } => {
             return Some(JoinOutcome::Joined);
         }
         // A poll cannot tell an election from a synchronization.
-        _ if event.src == EventSource::Probe => return None,
+        _ if reading.is_polled() => return None,
         LabEventKind::SteppedDown { why, .. } | LabEventKind::ElectionStarted { reason: why } => {
             why
         }

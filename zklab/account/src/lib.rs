@@ -16,6 +16,10 @@
 //! - **Write pause:** a write of the lab's own clients was waiting, and none was acknowledged
 //!   (`write_pause`).
 //!
+//! One state machine, [`state::EnsembleState`], consumes the events. It ranks a server's feed, packets
+//! and polls (`sources`), and emits the transitions of each process (`transition`). The account and
+//! all `views` use its readings.
+//!
 //! The account blames nothing. An outage belongs to a step only if that step's own event removed the
 //! quorum. An election goes with its outage, and a catch-up with its start, heal or outage.
 //!
@@ -25,18 +29,21 @@ mod active;
 mod builder;
 mod catch_ups;
 mod election_faults;
-pub mod election_recorder;
+mod election_recorder;
 mod elections;
 pub mod epochs;
 pub mod fault_periods;
+pub mod interpretation;
 mod joins;
 mod model;
+pub mod sources;
 pub mod state;
 mod steps;
 #[cfg(test)]
 mod tests;
 mod text;
 mod timeline;
+pub mod transition;
 pub mod views;
 mod waits;
 pub mod write_pause;

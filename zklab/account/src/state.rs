@@ -1,16 +1,17 @@
 //! The state of an ensemble according to its events: which servers run, serve and are connected.
 //!
-//! A server reports its old role until a timeout expires, so the faults count too. A server's own
-//! event feed takes precedence over packets, and packets over polls.
+//! A server reports its old role until a timeout expires, so the faults count too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use zkd_proto::ids::{Epoch, Zxid};
 use zklab_base::event::{
-    DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
+    DeliveryStatus, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
 };
 use zklab_base::id::{NodeId, VotingRole};
+
+use crate::sources::{Rank, Reading, Sources};
 
 /// Takes the place of a fault's id for a pause that the lab did not inject.
 const FOREIGN_SIGNAL: &str = "";
@@ -76,7 +77,6 @@ struct ServerState {
     is_running: bool,
     /// Whether the lab has told the process to stop, which it does once it has left its role.
     is_stopping: bool,
-    has_feed: bool,
     /// Ids of the faults that pause the process.
     pauses: BTreeSet<String>,
     /// Whether the process has ever reported that it serves.
@@ -84,14 +84,12 @@ struct ServerState {
     serving_epoch: Option<i64>,
     /// The newest epoch that the server is known to have left.
     left_epoch: Option<i64>,
-    /// Whether the packets have shown it to serve, and no fault since can hide its next vote. A poll
-    /// that finds such a server LOOKING is late.
-    is_seen_in_packets: bool,
 }
 
-/// State machine that follows the members, the leader and the links of a lab.
+/// State machine that interprets the events of a lab, and follows its members, leader and links.
 #[derive(Clone, Debug, Default)]
 pub struct EnsembleState {
+    sources: Sources,
     servers: BTreeMap<NodeId, ServerState>,
     /// The directed links that carry nothing.
     cut_links: BTreeSet<(NodeId, NodeId)>,
@@ -143,8 +141,23 @@ pub(crate) fn may_delay_replication(fault: &FaultDetails) -> bool {
 }
 
 impl EnsembleState {
-    /// Applies an event. Returns false if the event cannot have changed the state.
-    pub fn observe(&mut self, event: &LabEvent) -> bool {
+    /// Creates the state of a lab of which it is known in advance whether its packets are decoded.
+    pub(crate) fn with_packets(has_packets: bool) -> Self {
+        Self {
+            sources: Sources::new(has_packets),
+            ..Self::default()
+        }
+    }
+
+    /// Applies an event, and returns what it means.
+    pub fn observe(&mut self, event: &LabEvent) -> Reading {
+        let mut reading = self.sources.read(event);
+        reading.may_change_quorum = self.apply(event, reading.rank);
+        reading
+    }
+
+    /// Returns false if the event cannot have changed the state.
+    fn apply(&mut self, event: &LabEvent, rank: Rank) -> bool {
         match &event.kind {
             LabEventKind::LabStarted {
                 voters, observers, ..
@@ -158,7 +171,7 @@ impl EnsembleState {
             }
             LabEventKind::LinksCut { links } => {
                 self.cut_links = links.iter().filter_map(|name| parse_link(name)).collect();
-                self.distrust_packets();
+                self.sources.distrust_packets();
             }
             LabEventKind::WireMessage(message) => {
                 // Votes use a connection of their own.
@@ -172,18 +185,20 @@ impl EnsembleState {
             _ => {
                 return event
                     .node
-                    .is_some_and(|node| self.on_node_event(node, event));
+                    .is_some_and(|node| self.on_node_event(node, &event.kind, rank));
             }
         }
         true
     }
 
     fn on_fault_injected(&mut self, fault: &FaultDetails) {
-        self.distrust_packets();
+        self.sources.distrust_packets();
         for &node in &fault.nodes {
-            let server = self.server(node);
             // zkd keeps serving after SIGTERM while it transfers its role, and reports the end.
-            let may_keep_serving = server.has_feed && fault.what != FaultKind::Kill;
+            let may_keep_serving =
+                self.has_feed(node) && self.is_running(node) && fault.what != FaultKind::Kill;
+
+            let server = self.server(node);
             if fault.what == FaultKind::Pause {
                 server.pauses.insert(fault.id.clone());
             } else if fault.what.ends_processes() && may_keep_serving {
@@ -205,16 +220,9 @@ impl EnsembleState {
         }
     }
 
-    fn on_node_event(&mut self, node: NodeId, event: &LabEvent) -> bool {
+    fn on_node_event(&mut self, node: NodeId, kind: &LabEventKind, rank: Rank) -> bool {
         let server = self.server(node);
-        server.has_feed |= event.src == EventSource::Zkd;
-        let is_outdated = match event.src {
-            EventSource::Wire => server.has_feed,
-            EventSource::Probe => server.is_seen_in_packets,
-            _ => false,
-        };
-
-        match event.kind {
+        match *kind {
             LabEventKind::NodeAdded { membership } => {
                 server.membership = match membership {
                     VotingRole::Voter => Membership::Joining,
@@ -225,16 +233,16 @@ impl EnsembleState {
             LabEventKind::NodeSpawned { .. } => self.set_running(node, true),
             LabEventKind::NodeExited { .. } => {
                 self.set_running(node, false);
-                self.distrust_packets();
+                self.sources.distrust_packets();
             }
             LabEventKind::ElectionStarted { .. }
             | LabEventKind::NodeNotServing { .. }
             | LabEventKind::SteppedDown { .. }
             | LabEventKind::NodeStopping { .. }
-                if !is_outdated =>
+                if rank >= Rank::Lagging =>
             {
                 server.left_epoch = server.serving_epoch.take().or(server.left_epoch);
-                server.is_seen_in_packets = false;
+                self.sources.set_seen_in_packets(node, false);
                 self.forget_blocked_connections(node);
             }
             LabEventKind::NodeSuspended => _ = server.pauses.insert(FOREIGN_SIGNAL.to_owned()),
@@ -271,12 +279,12 @@ impl EnsembleState {
         let has_left = leads && server.left_epoch >= Some(epoch);
         // A new JVM can take long from UPTODATE until it serves, which a poll then always shows.
         let is_starting = !leads && !server.has_served;
-        if server.has_feed || !server.is_running || has_left || is_starting {
+        if !server.is_running || has_left || is_starting || self.has_feed(node) {
             return;
         }
 
-        server.is_seen_in_packets = true;
-        if server.serving_epoch != Some(epoch) {
+        self.sources.set_seen_in_packets(node, true);
+        if self.server(node).serving_epoch != Some(epoch) {
             self.on_serving(node, leads, epoch);
         }
     }
@@ -322,12 +330,6 @@ impl EnsembleState {
             left_epoch,
             ..ServerState::default()
         };
-    }
-
-    fn distrust_packets(&mut self) {
-        for server in self.servers.values_mut() {
-            server.is_seen_in_packets = false;
-        }
     }
 
     fn server(&mut self, node: NodeId) -> &mut ServerState {
@@ -451,8 +453,8 @@ impl EnsembleState {
         server.is_some_and(|server| server.pauses.contains(FOREIGN_SIGNAL))
     }
 
-    /// Returns true if the server's process reports its own events, as zkd does.
+    /// Returns true if the server's last process reports its own events, as zkd does.
     pub fn has_feed(&self, node: NodeId) -> bool {
-        (self.servers.get(&node)).is_some_and(|server| server.has_feed)
+        self.sources.has_feed(node)
     }
 }

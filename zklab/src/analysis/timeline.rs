@@ -1,273 +1,19 @@
-//! Reconstructs the timeline of a run from its events and samples: node states, active faults,
-//! epochs and host stalls.
+//! Collects from a run directory what its timeline shows: node states, faults, epochs, host stalls
+//! and elections.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use zklab_account::Account;
+use zklab_account::interpretation::Interpretation;
 use zklab_account::views::elections::{self, Election};
-use zklab_base::event::{
-    ClientWait, EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, Role,
-};
+use zklab_account::views::fault_spans::{FaultSpan, FaultSpans};
+use zklab_account::views::lanes::{NodeDisplayState, TimelineLane};
+use zklab_base::event::{ClientWait, LabEvent, LabEventKind};
+use zklab_base::id::NodeId;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::Sample;
 use zklab_scenario::artifacts::upgrade::own_account;
-
-/// State of a node, as a timeline lane displays it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum NodeDisplayState {
-    /// The node is serving as the leader.
-    Leader,
-    /// The node is serving as a follower.
-    Follower,
-    /// The node is serving as an observer.
-    Observer,
-    /// The node takes part in an election.
-    Looking,
-    /// The node is not serving yet: it is recovering, establishing its leadership or synchronizing.
-    Joining,
-    /// The process is suspended with SIGSTOP.
-    Paused,
-    /// The process is not running.
-    Down,
-}
-
-impl NodeDisplayState {
-    /// All states, in the order of the legend.
-    pub const ALL: [Self; 7] = [
-        Self::Leader,
-        Self::Follower,
-        Self::Observer,
-        Self::Looking,
-        Self::Joining,
-        Self::Paused,
-        Self::Down,
-    ];
-
-    /// Returns the state's name, which is also its CSS class.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Observer => "observer",
-            Self::Looking => "looking",
-            Self::Joining => "joining",
-            Self::Paused => "paused",
-            Self::Down => "down",
-        }
-    }
-
-    /// Returns a short explanation for the legend.
-    #[must_use]
-    pub fn description(self) -> &'static str {
-        match self {
-            Self::Leader => "orders all writes",
-            Self::Follower => "votes and serves clients",
-            Self::Observer => "serves clients but does not vote",
-            Self::Looking => "in leader election",
-            Self::Joining => "starting or synchronizing; not serving yet",
-            Self::Paused => "suspended with SIGSTOP",
-            Self::Down => "not running",
-        }
-    }
-
-    /// Returns the state that an event puts its node in, if any.
-    #[must_use]
-    pub fn of_event(event: &LabEvent) -> Option<Self> {
-        match event.kind {
-            LabEventKind::ElectionStarted { .. }
-            | LabEventKind::NodeRole {
-                role: Role::Looking,
-                ..
-            } => Some(Self::Looking),
-            LabEventKind::NodeSpawned { .. }
-            | LabEventKind::NodeNotServing { .. }
-            | LabEventKind::SteppedDown { .. }
-            | LabEventKind::NodeRole { .. } => Some(Self::Joining),
-            LabEventKind::NodeServing { role, .. } => Some(Self::of_role(role)),
-            LabEventKind::LeaderElected { .. } if event.src == EventSource::Wire => {
-                Some(Self::Leader)
-            }
-            LabEventKind::NodeExited { .. } => Some(Self::Down),
-            _ => None,
-        }
-    }
-
-    fn of_role(role: Role) -> Self {
-        match role {
-            Role::Leader | Role::Standalone => Self::Leader,
-            Role::Observer => Self::Observer,
-            Role::Looking => Self::Looking,
-            Role::Follower => Self::Follower,
-        }
-    }
-}
-
-/// Interval during which a node was in one state. Times are in microseconds since the start of the
-/// lab.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StateSpan {
-    /// Start of the interval.
-    pub from_us: u64,
-    /// End of the interval.
-    pub to_us: u64,
-    /// State of the node.
-    pub state: NodeDisplayState,
-}
-
-/// The states of one node over time.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TimelineLane {
-    /// Name of the node.
-    pub node: String,
-    /// The node's states in time order, without gaps.
-    pub spans: Vec<StateSpan>,
-}
-
-impl TimelineLane {
-    /// Returns the node's state at `t_us`.
-    #[must_use]
-    pub fn at(&self, t_us: u64) -> Option<NodeDisplayState> {
-        let span = self
-            .spans
-            .iter()
-            .find(|span| span.from_us <= t_us && t_us < span.to_us);
-        span.map(|span| span.state)
-    }
-}
-
-/// A fault and the interval during which it was active.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FaultSpan {
-    /// Id of the fault, such as `f7`, or empty.
-    pub id: String,
-    /// Kind of the fault.
-    pub what: FaultKind,
-    /// Description of the fault as it was requested.
-    pub text: String,
-    /// The affected nodes.
-    pub nodes: Vec<String>,
-    /// The affected links, such as `n1>n2`.
-    pub links: Vec<String>,
-    /// Time of the injection.
-    pub from_us: u64,
-    /// Time of the healing, or the end of the run.
-    pub to_us: u64,
-    /// Whether the fault was never healed.
-    pub stands: bool,
-}
-
-impl FaultSpan {
-    /// Creates the span of a fault that starts with `event`, and is active until `end_us`.
-    fn of(event: &LabEvent, fault: &FaultDetails, end_us: u64) -> Self {
-        let mut nodes = Vec::from_iter(fault.nodes.iter().map(ToString::to_string));
-        if nodes.is_empty() {
-            nodes.extend(event.node.map(String::from));
-        }
-
-        // The event is emitted after the fault took effect, so prefer `effective_us` if it is
-        // plausible.
-        let is_plausible = fault.effective_us.abs_diff(event.t_us) < 1_000_000;
-        Self {
-            id: fault.id.clone(),
-            what: fault.what,
-            text: fault.fault.clone(),
-            nodes,
-            links: fault.links.clone(),
-            from_us: if is_plausible {
-                fault.effective_us
-            } else {
-                event.t_us
-            },
-            to_us: end_us.max(event.t_us),
-            stands: true,
-        }
-    }
-
-    /// Returns the span of a healed partition, for tests.
-    #[cfg(test)]
-    pub(crate) fn example() -> Self {
-        Self {
-            id: String::new(),
-            what: FaultKind::Partition,
-            text: String::new(),
-            nodes: Vec::new(),
-            links: Vec::new(),
-            from_us: 0,
-            to_us: 0,
-            stands: false,
-        }
-    }
-
-    /// Applies an event to the spans so far. A fault that changes begins a new span.
-    pub(crate) fn follow(spans: &mut Vec<Self>, event: &LabEvent, end_us: u64) {
-        let started = match &event.kind {
-            LabEventKind::FaultOn(fault) => Some(Self::of(event, fault, end_us)),
-            _ => None,
-        };
-        let is_changed = |id: &str| !id.is_empty() && started.iter().any(|new| new.id == id);
-
-        let mut active = spans.iter_mut().rev().filter(|span| span.stands);
-        if let Some(span) = active.find(|span| span.is_ended_by(event) || is_changed(&span.id)) {
-            span.to_us = event.t_us;
-            span.stands = false;
-        }
-        spans.extend(started);
-    }
-
-    /// Returns true if the fault suspends `node`.
-    pub(crate) fn pauses(&self, node: &str) -> bool {
-        self.what == FaultKind::Pause && self.affects(node)
-    }
-
-    /// Returns the fault's id, if it has one, and its description.
-    #[must_use]
-    pub fn name(&self) -> String {
-        if self.id.is_empty() {
-            self.text.clone()
-        } else {
-            format!("{} {}", self.id, self.text)
-        }
-    }
-
-    /// Returns the name without the details after the colon, which can be long.
-    #[must_use]
-    pub(crate) fn short_name(&self) -> String {
-        let name = self.name();
-        match name.split_once(": ") {
-            Some((short, _)) => short.to_owned(),
-            None => name,
-        }
-    }
-
-    /// Returns true if `event` ends the fault. A kill ends when the node is started again.
-    #[must_use]
-    pub(crate) fn is_ended_by(&self, event: &LabEvent) -> bool {
-        match &event.kind {
-            LabEventKind::FaultOff(fault) => self.id == fault.id,
-            LabEventKind::NodeSpawned { .. } => {
-                self.what == FaultKind::Kill && self.nodes.contains(&event.node_name())
-            }
-            _ => false,
-        }
-    }
-
-    /// Returns true if the fault affects `node`. If the fault lists only links, that means that the
-    /// node lost at least half as many as the worst-hit node.
-    #[must_use]
-    pub fn affects(&self, node: &str) -> bool {
-        if !self.nodes.is_empty() {
-            return self.nodes.iter().any(|hit| hit == node);
-        }
-        let lost = |node: &str| {
-            let ends = self.links.iter().flat_map(|link| link.split('>'));
-            ends.filter(|end| *end == node).count()
-        };
-        let most = self.links.iter().flat_map(|link| link.split('>')).map(lost);
-        let own = lost(node);
-        own > 0 && own * 2 >= most.max().unwrap_or_default()
-    }
-}
 
 /// Start of an epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -328,16 +74,14 @@ impl RunTimeline {
     #[must_use]
     pub fn of(run_dir: &RunData) -> Self {
         let end_us = timeline_end_us(run_dir);
-        let mut faults = Vec::new();
-        for event in &run_dir.events {
-            FaultSpan::follow(&mut faults, event, end_us);
-        }
+        let faults = FaultSpans::of(&run_dir.events, end_us);
 
-        let nodes = nodes_of(run_dir);
-        let lanes = nodes
-            .iter()
-            .map(|node| lane(run_dir, &faults, node, end_us))
-            .collect();
+        let interpretation = Interpretation::of(&run_dir.events);
+        let lane = |node| {
+            let samples = samples_of(run_dir, node);
+            TimelineLane::of(&interpretation, node, samples, &faults, end_us)
+        };
+        let lanes = nodes_of(run_dir).into_iter().map(lane).collect();
 
         let is_live = run_dir.run.is_live();
         let first = run_dir
@@ -416,16 +160,18 @@ fn number_of(node: &str) -> u64 {
 }
 
 /// Returns all nodes that appear in the run, sorted by number.
-fn nodes_of(run_dir: &RunData) -> Vec<String> {
-    let of_events = run_dir.events.iter().map(LabEvent::node_name);
-    let of_samples = run_dir.samples.iter().map(|sample| sample.node.to_string());
-    let named = of_events
-        .chain(of_samples)
-        .chain(run_dir.run.servers.keys().map(ToString::to_string));
-    let mut nodes: Vec<String> = named.filter(|node| !node.is_empty()).collect();
-    nodes.sort_by(|a, b| number_of(a).cmp(&number_of(b)).then_with(|| a.cmp(b)));
-    nodes.dedup();
-    nodes
+fn nodes_of(run_dir: &RunData) -> BTreeSet<NodeId> {
+    let of_events = run_dir.events.iter().filter_map(|event| event.node);
+    let of_samples = run_dir.samples.iter().map(|sample| sample.node);
+    let of_record = run_dir.run.servers.keys().copied();
+    of_events.chain(of_samples).chain(of_record).collect()
+}
+
+/// Returns the states in which a node was sampled, each with its time.
+fn samples_of(run_dir: &RunData, node: NodeId) -> impl Iterator<Item = (u64, NodeDisplayState)> {
+    (run_dir.samples.iter())
+        .filter(move |sample| sample.node == node)
+        .filter_map(|sample| Some((sample.t_us, state_of_sample(sample)?)))
 }
 
 fn state_of_sample(sample: &Sample) -> Option<NodeDisplayState> {
@@ -436,94 +182,6 @@ fn state_of_sample(sample: &Sample) -> Option<NodeDisplayState> {
         "down" => Some(NodeDisplayState::Down),
         _ => None,
     }
-}
-
-/// Builds a node's lane from its own event feed, which is exact, or else from packets and periodic
-/// samples.
-fn lane(run_dir: &RunData, faults: &[FaultSpan], node: &str, end_us: u64) -> TimelineLane {
-    let of_node = || {
-        run_dir
-            .events
-            .iter()
-            .filter(|event| event.node_name() == node)
-    };
-    let has_feed = of_node().any(|event| {
-        event.src == EventSource::Zkd && matches!(event.kind, LabEventKind::NodeServing { .. })
-    });
-    let is_used = |event: &&LabEvent| !has_feed || event.src != EventSource::Wire;
-    let mut changes: Vec<(u64, NodeDisplayState)> = of_node()
-        .filter(is_used)
-        .filter_map(|event| Some((event.t_us, NodeDisplayState::of_event(event)?)))
-        .collect();
-    if !has_feed {
-        let samples = run_dir
-            .samples
-            .iter()
-            .filter(|sample| sample.node.to_string() == node);
-        changes.extend(samples.filter_map(|sample| Some((sample.t_us, state_of_sample(sample)?))));
-        changes.sort_by_key(|(t_us, _)| *t_us);
-    }
-
-    let mut pauses = pauses(&run_dir.events, faults, node);
-    let mut spans: Vec<StateSpan> = Vec::new();
-    let mut add = |from_us: u64, to_us: u64, state: NodeDisplayState| {
-        if from_us >= to_us {
-            return;
-        }
-        match spans.last_mut() {
-            Some(last) if last.state == state && last.to_us == from_us => last.to_us = to_us,
-            _ => spans.push(StateSpan {
-                from_us,
-                to_us,
-                state,
-            }),
-        }
-    };
-
-    changes.push((end_us, NodeDisplayState::Down));
-    for pair in changes.windows(2) {
-        let (mut from, state) = pair[0];
-        let to = pair[1].0.min(end_us);
-        while let Some((begin, end)) = pauses.first().copied().filter(|pause| pause.0 < to) {
-            add(from, begin.max(from), state);
-            add(begin.max(from), end.min(to), NodeDisplayState::Paused);
-            from = end.min(to).max(from);
-            if end > to {
-                break;
-            }
-            pauses.remove(0);
-        }
-        add(from, to, state);
-    }
-
-    TimelineLane {
-        node: node.to_owned(),
-        spans,
-    }
-}
-
-/// Returns the intervals during which a fault or a signal from outside had paused `node`.
-fn pauses(events: &[LabEvent], faults: &[FaultSpan], node: &str) -> Vec<(u64, u64)> {
-    let of_faults = (faults.iter()).filter(|fault| fault.pauses(node));
-    let mut pauses = Vec::from_iter(of_faults.map(|fault| (fault.from_us, fault.to_us)));
-
-    let mut suspended_us = None;
-    for event in events
-        .iter()
-        .filter(|event| event.node_name() == node && event.src == EventSource::Proc)
-    {
-        match event.kind {
-            LabEventKind::NodeSuspended => suspended_us = Some(event.t_us),
-            LabEventKind::NodeContinued | LabEventKind::NodeExited { .. } => {
-                pauses.extend(suspended_us.take().map(|from_us| (from_us, event.t_us)));
-            }
-            _ => {}
-        }
-    }
-    pauses.extend(suspended_us.map(|from_us| (from_us, u64::MAX)));
-
-    pauses.sort_unstable();
-    pauses
 }
 
 fn epochs(account: &Account, begin_us: u64) -> Vec<EpochStart> {

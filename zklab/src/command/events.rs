@@ -1,15 +1,12 @@
 //! `zklab events`: prints the lab's events, one per line.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use zklab_account::sources::is_from_packets;
+use zklab_account::views::event_list::DuplicateFilter;
 use zklab_base::error::{Exit, LabError, closest_match};
 use zklab_base::event::election::CatchUp;
-use zklab_base::event::{
-    DeliveryStatus, EventSource, HexZxid, LabEvent, LabEventKind, WireMessageDetails,
-};
-use zklab_base::id::NodeId;
+use zklab_base::event::{DeliveryStatus, LabEvent, LabEventKind, WireMessageDetails};
+use zklab_base::exit_reason::ExitReason;
 use zklab_base::time_text::format_duration;
-use zklab_ensemble::node::process::ExitReason;
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
@@ -102,61 +99,9 @@ fn has_wanted_kind(event: &LabEvent, filters: &[String], is_new: bool) -> bool {
         return is_new && !matches!(event.kind, LabEventKind::WireMessage(_));
     }
     let kind = event.kind_name();
-    filters.iter().any(|word| {
-        is_new && matches_kind(&kind, word) || word == "wire" && event.src == EventSource::Wire
-    })
-}
-
-/// Filter for the steps of an election, which both a server and its decoded packets report.
-#[derive(Debug, Default)]
-struct DuplicateFilter {
-    /// The nodes whose current process has an event feed.
-    nodes_with_feed: BTreeSet<NodeId>,
-    elected: BTreeSet<(NodeId, i64)>,
-    has_wire_events: bool,
-    /// For each learner, the target of the synchronization that one end has reported.
-    reported_syncs: BTreeMap<String, HexZxid>,
-}
-
-impl DuplicateFilter {
-    /// Records the event, and returns false if another source reports the same step.
-    fn admit(&mut self, event: &LabEvent) -> bool {
-        use LabEventKind as K;
-        let Some(node) = event.node else { return true };
-        if event.src == EventSource::Zkd {
-            self.nodes_with_feed.insert(node);
-        }
-        self.has_wire_events |= event.src == EventSource::Wire;
-
-        match event.kind {
-            // Only the packets show how much was sent.
-            K::Sync { .. } if self.has_wire_events => event.src == EventSource::Wire,
-            K::Sync {
-                ref to, to_zxid, ..
-            } => {
-                let is_new = self.reported_syncs.remove(to) != Some(to_zxid);
-                if is_new {
-                    self.reported_syncs.insert(to.clone(), to_zxid);
-                }
-                is_new
-            }
-            K::NodeSpawned { .. } => {
-                self.nodes_with_feed.remove(&node);
-                true
-            }
-            // A leader can be killed before it reports its election, so the first source counts.
-            K::LeaderElected { epoch } => self.elected.insert((node, epoch)),
-            K::ElectionStarted { .. }
-            | K::ElectionVote { .. }
-            | K::ElectionEnded { .. }
-            | K::EpochProposed { .. }
-            | K::EpochAcked { .. }
-            | K::FirstCommit { .. } => {
-                event.src != EventSource::Wire || !self.nodes_with_feed.contains(&node)
-            }
-            _ => true,
-        }
-    }
+    filters
+        .iter()
+        .any(|word| is_new && matches_kind(&kind, word) || word == "wire" && is_from_packets(event))
 }
 
 /// Returns the lab's events so far, in the order in which they were recorded.
@@ -371,46 +316,4 @@ pub(super) fn describe(kind: &LabEventKind) -> String {
 
 fn describe_fault_toggle(id: &str, on: bool) -> String {
     format!("{id} {}", if on { "activated" } else { "deactivated" })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_step_of_an_election_is_admitted_once() {
-        let mut filter = DuplicateFilter::default();
-        let mut admit = |src, kind| {
-            filter.admit(&LabEvent {
-                v: 1,
-                seq: 1,
-                t_us: 0,
-                lab: String::new(),
-                node: Some(NodeId(1)),
-                src,
-                kind,
-            })
-        };
-        let acked = || LabEventKind::EpochAcked { epoch: 2 };
-        let elected = || LabEventKind::LeaderElected { epoch: 2 };
-        assert!(admit(EventSource::Zkd, acked()) && !admit(EventSource::Wire, acked()));
-        assert!(admit(EventSource::Wire, elected()) && !admit(EventSource::Zkd, elected()));
-        let sync = || LabEventKind::Sync {
-            to: "n2".to_owned(),
-            mode: zkd_proto::event::SyncMode::Diff,
-            from_zxid: HexZxid(1),
-            to_zxid: HexZxid(2),
-            txns: None,
-            bytes: None,
-            took_us: None,
-        };
-        let sources = [EventSource::Zkd, EventSource::Zkd, EventSource::Wire];
-        assert_eq!(sources.map(|src| admit(src, sync())), [false, false, true]);
-        // The node restarts as Apache ZooKeeper, which has no feed.
-        assert!(admit(
-            EventSource::Proc,
-            LabEventKind::NodeSpawned { pid: 2 }
-        ));
-        assert!(admit(EventSource::Wire, acked()));
-    }
 }

@@ -8,31 +8,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use zklab_base::event::election::{Candidate, CatchUp, ElectionRecord};
 use zklab_base::event::{
-    DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEventKind, Role,
+    DeliveryStatus, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
 };
 use zklab_base::id::{NodeId, VotingRole};
 
 use crate::election_faults::{FaultHistory, cut_peers};
+use crate::sources::{Rank, Reading};
 
 /// Period in which servers had no leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LookingPeriod {
+pub(crate) struct LookingPeriod {
     /// When the period started. For an election whose start was not observed, the time of the
     /// leader's fault, or else the time at which the winner was established.
-    pub from_us: u64,
+    pub(crate) from_us: u64,
     /// When the last of the servers served, or stopped looking for another reason.
-    pub to_us: u64,
+    pub(crate) to_us: u64,
     /// The servers that were LOOKING.
-    pub nodes: BTreeSet<NodeId>,
+    pub(crate) nodes: BTreeSet<NodeId>,
     /// The first of these servers, with its reason.
-    pub started_by: Option<(NodeId, String)>,
+    pub(crate) started_by: Option<(NodeId, String)>,
     /// How the period ended.
-    pub end: PeriodEnd,
+    pub(crate) end: PeriodEnd,
 }
 
 /// End of a [`LookingPeriod`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PeriodEnd {
+pub(crate) enum PeriodEnd {
     /// A leader was established.
     Elected {
         /// Index of the election's record.
@@ -84,12 +85,12 @@ struct ServerView {
 
 /// State machine that turns events, in the order of their times, into election records.
 #[derive(Debug, Default)]
-pub struct ElectionRecorder {
+pub(crate) struct ElectionRecorder {
     servers: BTreeMap<NodeId, ServerView>,
     /// The servers that have left the ensemble.
     removed: BTreeSet<NodeId>,
     faults: FaultHistory,
-    has_wire_events: bool,
+    has_packets: bool,
     /// The last winner, until it exits or enters LOOKING.
     leader: Option<NodeId>,
     /// The last winner, if it exited as the leader and the lab did not cause that.
@@ -112,7 +113,7 @@ pub struct ElectionRecorder {
 
 impl ElectionRecorder {
     /// Creates a recorder for a lab with these servers.
-    pub fn new(members: impl IntoIterator<Item = (NodeId, VotingRole)>) -> Self {
+    pub(crate) fn new(members: impl IntoIterator<Item = (NodeId, VotingRole)>) -> Self {
         let view = |(id, role)| {
             let view = ServerView {
                 down: Some("not started"),
@@ -128,7 +129,7 @@ impl ElectionRecorder {
     }
 
     /// Returns the records of the elections so far.
-    pub fn records(&self) -> &[ElectionRecord] {
+    pub(crate) fn records(&self) -> &[ElectionRecord] {
         &self.records
     }
 
@@ -142,7 +143,7 @@ impl ElectionRecorder {
     }
 
     /// Returns the records, and all periods without a leader in the order of their starts.
-    pub fn finish(mut self) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
+    pub(crate) fn finish(mut self) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
         for node in Vec::from_iter(self.servers.keys().copied()) {
             self.end_looking(self.last_event_us, node, PeriodEnd::Unresolved);
         }
@@ -151,13 +152,9 @@ impl ElectionRecorder {
     }
 
     /// Processes one event.
-    pub fn observe(
-        &mut self,
-        t_us: u64,
-        node: Option<NodeId>,
-        src: EventSource,
-        kind: &LabEventKind,
-    ) {
+    pub(crate) fn observe(&mut self, event: &LabEvent, reading: &Reading) {
+        let LabEvent { t_us, ref kind, .. } = *event;
+        self.has_packets = reading.has_packets;
         self.last_event_us = self.last_event_us.max(t_us);
         match kind {
             LabEventKind::FaultOn(_) | LabEventKind::FaultOff(_) => {
@@ -167,7 +164,6 @@ impl ElectionRecorder {
             }
             LabEventKind::ElectionResult(published) => self.adopt_configuration(published),
             LabEventKind::WireMessage(message) => {
-                self.has_wire_events = true;
                 if message.state == Some(Role::Looking) && message.fate == DeliveryStatus::Delivered
                 {
                     self.servers
@@ -178,8 +174,8 @@ impl ElectionRecorder {
                 }
             }
             _ => {
-                if let Some(node) = node {
-                    self.on_node_event(t_us, node, src, kind);
+                if let Some(node) = event.node {
+                    self.on_node_event(t_us, node, reading, kind);
                 }
             }
         }
@@ -236,15 +232,10 @@ impl ElectionRecorder {
         };
     }
 
-    fn on_node_event(&mut self, t_us: u64, node: NodeId, src: EventSource, kind: &LabEventKind) {
+    fn on_node_event(&mut self, t_us: u64, node: NodeId, reading: &Reading, kind: &LabEventKind) {
         let server = self.servers.entry(node).or_default();
-        server.has_feed |= src == EventSource::Zkd;
-        // Packets repeat what a server reports itself, and a poll lags behind the packets.
-        let is_repeated = match src {
-            EventSource::Wire => server.has_feed,
-            EventSource::Probe => self.has_wire_events,
-            _ => false,
-        };
+        server.has_feed = reading.has_feed;
+        let is_best = reading.rank == Rank::Best;
 
         match kind {
             LabEventKind::NodeSpawned { .. } | LabEventKind::NodeExited { .. } => {
@@ -259,12 +250,12 @@ impl ElectionRecorder {
             LabEventKind::EpochProposed { epoch } => {
                 self.proposed_epochs.entry(*epoch).or_insert(server.elected);
             }
-            LabEventKind::ElectionStarted { reason } if !is_repeated => {
+            LabEventKind::ElectionStarted { reason } if is_best => {
                 self.leader.take_if(|leader| *leader == node);
                 server.looking_since.get_or_insert_with(|| LookingStart {
                     t_us,
                     reason: reason.clone(),
-                    is_polled: src == EventSource::Probe,
+                    is_polled: reading.is_polled(),
                     election: None,
                 });
                 server.elected = None;
@@ -275,7 +266,7 @@ impl ElectionRecorder {
             }
             LabEventKind::ElectionVote {
                 vote, zxid, epoch, ..
-            } if !is_repeated => {
+            } if is_best => {
                 server.votes_for = vote.parse().ok();
                 if server.votes_for == Some(node) {
                     server.own_vote = Some((*epoch, *zxid));
@@ -287,9 +278,9 @@ impl ElectionRecorder {
                 self.on_sync(leader.unwrap_or(node), kind);
             }
             LabEventKind::LeaderElected { epoch } => self.on_elected(t_us, node, *epoch),
-            LabEventKind::UpToDate { .. } if !is_repeated => self.on_serving(t_us, node),
+            LabEventKind::UpToDate { .. } if is_best => self.on_serving(t_us, node),
             LabEventKind::NodeServing { role, epoch, .. } => {
-                if src == EventSource::Zkd {
+                if reading.is_own_report() {
                     server.serving_epoch = Some(*epoch);
                 }
                 server.is_observer = *role == Role::Observer;
@@ -299,10 +290,10 @@ impl ElectionRecorder {
                     record.add_observer(node);
                 }
 
-                if src == EventSource::Zkd {
+                if reading.is_own_report() {
                     self.on_epoch_served(t_us, node, *epoch);
                 }
-                if !is_repeated {
+                if is_best {
                     self.on_serving(t_us, node);
                 }
             }
@@ -390,7 +381,7 @@ impl ElectionRecorder {
             }
 
             // Without a feed or decoded packets, any server that can take part may have done so.
-            let is_unobservable = !server.has_feed && !self.has_wire_events && obstacle.is_none();
+            let is_unobservable = !server.has_feed && !self.has_packets && obstacle.is_none();
             if server.is_observer {
                 observers.push(*id);
             } else if is_unobservable || self.has_lost_to(*id, leader) {

@@ -1,12 +1,40 @@
 //! Tests the election recorder with short sequences of events.
 
 use serde_json::{Value, json};
+use zklab_base::event::EventSource;
 
 use super::*;
+use crate::state::EnsembleState;
+
+/// A recorder with the state machine that ranks its events.
+#[derive(Default)]
+struct TestRecorder {
+    state: EnsembleState,
+    recorder: ElectionRecorder,
+}
+
+impl TestRecorder {
+    fn observe(&mut self, t_us: u64, node: Option<NodeId>, src: EventSource, kind: &LabEventKind) {
+        let event = LabEvent {
+            v: 1,
+            seq: 0,
+            t_us,
+            lab: String::new(),
+            node,
+            src,
+            kind: kind.clone(),
+        };
+        self.recorder.observe(&event, &self.state.observe(&event));
+    }
+
+    fn records(&self) -> &[ElectionRecord] {
+        self.recorder.records()
+    }
+}
 
 /// Returns the last record after three servers have started and these events have occurred.
 fn record(src: EventSource, events: Vec<(u8, Value)>) -> ElectionRecord {
-    let mut recorder = ElectionRecorder::default();
+    let mut recorder = TestRecorder::default();
     let starts = (1..=3).flat_map(|id| {
         let spawned = json!({"kind": "node.spawned", "pid": 1});
         [
@@ -231,7 +259,11 @@ fn accounts_for_each_skipped_epoch() {
 fn knows_the_configuration_of_the_lab_also_when_its_events_are_read_again() {
     let role = |id| [VotingRole::Voter, VotingRole::Observer][usize::from(id == 4)];
     let members = (1..=4).map(|id| (NodeId(id), role(id)));
-    let mut recorders = [ElectionRecorder::new(members), ElectionRecorder::default()];
+    let live = TestRecorder {
+        recorder: ElectionRecorder::new(members),
+        ..TestRecorder::default()
+    };
+    let mut recorders = [live, TestRecorder::default()];
     let spawned = |id| (id, LabEventKind::NodeSpawned { pid: 1 });
     let events = [
         spawned(1),

@@ -2,6 +2,7 @@
 
 mod joins;
 mod outages;
+mod sources;
 mod timeline;
 
 use std::ops::Range;

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{
-    DeliveryStatus, EventSource, LabEvent, LabEventKind, Role, WireMessageDetails, sync_mode_name,
+    DeliveryStatus, LabEvent, LabEventKind, Role, WireMessageDetails, sync_mode_name,
 };
 
 use crate::election_recorder::{ElectionRecorder, LookingPeriod, PeriodEnd};
+use crate::interpretation::Interpretation;
 use crate::model::Account;
 
 /// Outcome of an election.
@@ -142,11 +143,17 @@ pub fn number_as_in(account: &Account, elections: &mut [Election]) {
     }
 }
 
-/// Returns the record of each election that produced a leader, and the periods without a leader.
-pub fn replay(events: &[LabEvent]) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
+/// Returns the record of each election that produced a leader.
+pub fn records(events: &[LabEvent]) -> Vec<ElectionRecord> {
+    let (records, _) = replay(&Interpretation::of(events));
+    records
+}
+
+/// Returns the records of the elections, and the periods without a leader.
+fn replay(interpretation: &Interpretation<'_>) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) {
     let mut recorder = ElectionRecorder::default();
-    for event in events {
-        recorder.observe(event.t_us, event.node, event.src, &event.kind);
+    for (event, reading) in interpretation.readings() {
+        recorder.observe(event, reading);
     }
     recorder.finish()
 }
@@ -154,17 +161,14 @@ pub fn replay(events: &[LabEvent]) -> (Vec<ElectionRecord>, Vec<LookingPeriod>) 
 /// Returns the elections and the rejoins, in the order of their starts.
 #[must_use]
 pub fn list(events: &[LabEvent]) -> Vec<Election> {
-    // Skip events derived from packets for the servers that have their own event feed.
-    let with_feed: BTreeSet<_> = events
-        .iter()
-        .filter(|event| event.src == EventSource::Zkd)
-        .map(|event| event.node)
-        .collect();
-    let is_repeated = |event: &LabEvent| {
-        event.src == EventSource::Wire && !is_packet(event) && with_feed.contains(&event.node)
-    };
+    let interpretation = Interpretation::of(events);
+    let (records, periods) = replay(&interpretation);
 
-    let (records, periods) = replay(events);
+    let drawn: Vec<&LabEvent> = (interpretation.readings().iter())
+        .filter(|(event, reading)| is_packet(event) || !reading.is_repeated())
+        .map(|(event, _)| *event)
+        .collect();
+
     let election = |period: LookingPeriod| {
         let mut election = Election {
             from_us: period.from_us,
@@ -207,8 +211,10 @@ pub fn list(events: &[LabEvent]) -> Vec<Election> {
             }
             election.is_won() || ends.iter().any(|node| election.looking.contains(node))
         };
-        let shown =
-            during(events, &election).filter(|event| !is_repeated(event) && is_involved(event));
+        let shown = during(&drawn, &election)
+            .iter()
+            .copied()
+            .filter(|event| is_involved(event));
         election.rows = rows(&Vec::from_iter(shown));
         election.write_us = first_acked_write_us(events, &election);
         election
@@ -216,9 +222,9 @@ pub fn list(events: &[LabEvent]) -> Vec<Election> {
     periods.into_iter().map(election).collect()
 }
 
-fn during<'e>(events: &'e [LabEvent], election: &Election) -> std::slice::Iter<'e, LabEvent> {
+fn during<'s, 'e>(events: &'s [&'e LabEvent], election: &Election) -> &'s [&'e LabEvent] {
     let later = &events[events.partition_point(|event| event.t_us < election.from_us)..];
-    later[..later.partition_point(|event| event.t_us <= election.to_us)].iter()
+    &later[..later.partition_point(|event| event.t_us <= election.to_us)]
 }
 
 fn is_packet(event: &LabEvent) -> bool {

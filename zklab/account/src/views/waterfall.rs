@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 use zklab_base::clock::ms;
-use zklab_base::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
+use zklab_base::event::{HexZxid, LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 
+use crate::interpretation::Interpretation;
+use crate::sources::Reading;
 use crate::text::join_names;
 
 /// Durations of the phases of a re-election, in milliseconds.
@@ -84,7 +86,7 @@ pub struct LeaderKill {
 
 /// Computes the phases and their notes from the events after the kill.
 #[must_use]
-pub fn analyze(kill: &LeaderKill, events: &[LabEvent]) -> PhaseAnalysis {
+fn analyze(kill: &LeaderKill, events: &[LabEvent]) -> PhaseAnalysis {
     let found = Milestones::new(kill, events);
     let mut ends = [
         found.election_starts.first().map(|(t, ..)| *t),
@@ -329,26 +331,71 @@ fn describe_sync(mode: SyncMode, is_up_to_date: bool, size: Option<(u64, Option<
 
 /// Phase durations, their notes, the number of rounds and the number of votes.
 pub type PhaseAnalysis = (Phases, PhaseNotes, u64, u64);
-/// Analysis from each source of events: the dissector, and the servers' event feeds.
-pub type AnalysisBySource = [(EventSource, PhaseAnalysis); 2];
 
-/// Analyzes the dissector's events and the events of the servers' feeds separately.
-#[must_use]
-pub fn analyze_by_source(kill: &LeaderKill, events: &[LabEvent]) -> AnalysisBySource {
-    let mut own = events
-        .iter()
-        .filter(|event| event.node == Some(kill.new_leader));
-    let has_feed = own.any(|event| event.src == EventSource::Zkd);
-    [EventSource::Wire, EventSource::Zkd].map(|source| {
-        let is_wire = source == EventSource::Wire;
-        let is_from_source = |event: &&LabEvent| match event.kind {
-            LabEventKind::ElectionEnded { .. } if has_feed => event.src == EventSource::Zkd,
-            _ => (event.src == EventSource::Wire) == is_wire,
-        };
-        let mut events: Vec<LabEvent> = events.iter().filter(is_from_source).cloned().collect();
+/// Source of the events from which phases were computed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PhaseSource {
+    /// The decoded packets.
+    #[serde(rename = "wire")]
+    Packets,
+    /// The servers' event feeds.
+    #[serde(rename = "zkd")]
+    Feeds,
+}
+
+/// The phases of one re-election, from the best source that shows all of them.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Waterfall {
+    /// The source of `analysis`, unless neither had enough events.
+    pub source: Option<PhaseSource>,
+    /// The phases with their details.
+    pub analysis: PhaseAnalysis,
+    /// The phases according to the feeds alone, if those show all of them.
+    pub feed_phases: Option<Phases>,
+}
+
+impl Waterfall {
+    /// Computes the phases from the events after a kill. Packets take precedence over the feeds,
+    /// because they time every server program in the same way.
+    pub fn of(kill: &LeaderKill, events: &[LabEvent]) -> Self {
+        let mut events = events.to_vec();
         events.sort_by_key(|event| event.t_us);
-        (source, analyze(kill, &events))
-    })
+
+        let interpretation = Interpretation::of(&events);
+        let by_packets = analyze_source(kill, &interpretation, PhaseSource::Packets);
+        let by_feeds = analyze_source(kill, &interpretation, PhaseSource::Feeds);
+
+        let complete_phases =
+            |(phases, ..): &PhaseAnalysis| Some(*phases).filter(|phases| phases.detect.is_some());
+        let feed_phases = complete_phases(&by_feeds);
+        let (source, analysis) = match complete_phases(&by_packets) {
+            Some(_) => (Some(PhaseSource::Packets), by_packets),
+            None => (feed_phases.map(|_| PhaseSource::Feeds), by_feeds),
+        };
+
+        Self {
+            source,
+            analysis,
+            feed_phases,
+        }
+    }
+}
+
+/// Computes the phases from the events of one source.
+fn analyze_source(
+    kill: &LeaderKill,
+    interpretation: &Interpretation<'_>,
+    source: PhaseSource,
+) -> PhaseAnalysis {
+    let has_feed = interpretation.has_feed_at(kill.new_leader, kill.ack_t_us);
+    let is_from_source = |(event, reading): &&(&LabEvent, Reading)| match event.kind {
+        LabEventKind::ElectionEnded { .. } if has_feed => reading.is_own_report(),
+        _ => reading.is_from_packets() == (source == PhaseSource::Packets),
+    };
+
+    let readings = interpretation.readings().iter().filter(is_from_source);
+    let events = Vec::from_iter(readings.map(|(event, _)| (*event).clone()));
+    analyze(kill, &events)
 }
 
 /// Returns the node that a quorum acknowledged as the leader of this epoch.
@@ -504,8 +551,16 @@ mod tests {
             },
         ));
         events.last_mut().unwrap().src = EventSource::Wire;
-        let [(wire, by_wire), (feed, by_feed)] = analyze_by_source(&kill(), &events);
-        assert_eq!((wire, feed), (EventSource::Wire, EventSource::Zkd));
+        let waterfall = Waterfall::of(&kill(), &events);
+        assert_eq!(waterfall.source, Some(PhaseSource::Packets));
+        let by_wire = waterfall.analysis;
+
+        events.retain(|event| event.src == EventSource::Zkd);
+        let without_packets = Waterfall::of(&kill(), &events);
+        assert_eq!(without_packets.source, Some(PhaseSource::Feeds));
+        let by_feed = without_packets.analysis;
+
+        assert_eq!(waterfall.feed_phases, Some(by_feed.0));
         assert_eq!(by_wire.0.detect, Some(2.4));
         assert_eq!(by_feed.0.detect, Some(2.1));
         assert_eq!(by_wire.1.sync, "DIFF 3 txns to n1");

@@ -5,6 +5,8 @@ use std::sync::MutexGuard;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use zklab_account::state::EnsembleState;
+use zklab_account::{Account, AccountBuilder, is_transfer, length_us};
 use zklab_base::event::{EventSource, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_net::links::dissect::REPORT_DELAY_MAX;
@@ -12,9 +14,6 @@ use zklab_net::links::dissect::REPORT_DELAY_MAX;
 use super::client_waits::RecordedWaits;
 use super::{Ensemble, ServerStart};
 use crate::node::NodeSpec;
-use zklab_account::election_recorder::ElectionRecorder;
-use zklab_account::state::EnsembleState;
-use zklab_account::{Account, AccountBuilder, is_transfer, length_us};
 
 /// The account so far, and the present state.
 #[derive(Debug)]
@@ -39,9 +38,9 @@ pub(crate) struct LiveAccount {
 
 impl LiveAccount {
     pub(super) fn new(nodes: &[NodeSpec]) -> Self {
-        let recorder = ElectionRecorder::new(nodes.iter().map(|node| (node.id, node.membership)));
+        let members = nodes.iter().map(|node| (node.id, node.membership));
         Self {
-            builder: AccountBuilder::with_recorder(recorder),
+            builder: AccountBuilder::with_members(members),
             recent: Vec::new(),
             state: EnsembleState::default(),
             last_seq: 0,
@@ -75,7 +74,7 @@ impl Ensemble {
 
         for event in self.event_log.after(live.last_seq) {
             live.last_seq = event.seq;
-            if live.state.observe(&event) {
+            if live.state.observe(&event).may_change_quorum {
                 live.longest_pause_us = 0;
                 live.changed_us = live.changed_us.max(event.t_us);
             }

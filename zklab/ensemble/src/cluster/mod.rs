@@ -38,6 +38,7 @@ use tokio::time::Instant;
 use zkd_proto::event::FeedLine;
 use zkd_proto::log;
 use zklab_account::epochs::EpochTracker;
+use zklab_account::sources::shows_present_state;
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEventKind, Role};
@@ -725,26 +726,20 @@ impl Ensemble {
         // Hold the lock until all events are appended, so that derived events stay in order.
         let mut observed = self.observed();
         let epoch_event = observed.epochs.observe(at_us, id, src, &kind);
-        match kind {
-            LabEventKind::LeaderElected { epoch } if src == EventSource::Wire => {
-                observed.last_elected = Some((id, epoch))
-            }
-            LabEventKind::NodeExited { .. } => {
-                observed.last_elected.take_if(|(leader, _)| *leader == id);
-            }
-            _ => {}
+        if matches!(kind, LabEventKind::NodeExited { .. }) {
+            observed.last_elected.take_if(|(leader, _)| *leader == id);
         }
 
-        let quorum_event = if src == EventSource::Wire {
-            observed.has_wire_events = true;
-            None
-        } else {
-            apply_event(
-                observed.reported_states.entry(id).or_default(),
-                at_us,
-                &kind,
-            );
+        let quorum_event = if shows_present_state(src) {
+            let reported = observed.reported_states.entry(id).or_default();
+            apply_event(reported, at_us, &kind);
             self.quorum_change_event(&mut observed)
+        } else {
+            observed.has_wire_events = true;
+            if let LabEventKind::LeaderElected { epoch } = kind {
+                observed.last_elected = Some((id, epoch));
+            }
+            None
         };
 
         self.event_log.push(at_us, Some(id), src, kind);

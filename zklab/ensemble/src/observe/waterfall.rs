@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 pub use zklab_account::join_names;
-use zklab_account::views::waterfall::{PhaseNotes, Phases};
+use zklab_account::views::waterfall::{PhaseNotes, PhaseSource, Phases};
+use zklab_base::event::HexZxid;
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::{EventSource, HexZxid};
 use zklab_base::id::NodeId;
 
 use crate::load::writers::{ClientImpact, WriterStats};
@@ -36,7 +36,7 @@ pub struct Reelection {
     /// Source of the events behind `ms`: `wire`, or `zkd` for the servers' event feeds. `None` if
     /// neither had enough events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ms_from: Option<EventSource>,
+    pub ms_from: Option<PhaseSource>,
     /// Durations according to the servers' event feeds, if they have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feed_ms: Option<Phases>,

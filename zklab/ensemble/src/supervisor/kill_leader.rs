@@ -7,11 +7,11 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
 use zkd_proto::ids::Zxid;
-use zklab_account::views::waterfall::{self, LeaderKill, PhaseAnalysis, Phases};
+use zklab_account::views::waterfall::{self, LeaderKill, Waterfall};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::{EventSource, LabEvent, LabEventKind, Role};
+use zklab_base::event::{LabEventKind, Role};
 use zklab_base::id::{NodeId, VotingRole};
 use zklab_base::time_text::format_time_of_day;
 use zklab_net::links::emulator::Emulator;
@@ -253,8 +253,8 @@ async fn kill_once(
         ack_t_us: ensemble.event_log.since_start(ack.at_us),
         new_leader,
     };
-    let (ms_from, feed_ms, (mut phases, notes, rounds, votes)) =
-        choose_phase_timings(&kill, &events);
+    let waterfall = Waterfall::of(&kill, &events);
+    let (mut phases, notes, rounds, votes) = waterfall.analysis;
 
     let since_kill = |t_us: u64| ms(t_us.saturating_sub(kill.t_us));
     let outage_end_us = account.outages().filter_map(|outage| outage.to_us).max();
@@ -282,8 +282,8 @@ async fn kill_once(
         new_epoch,
         new_leader,
         ms: phases,
-        ms_from,
-        feed_ms,
+        ms_from: waterfall.source,
+        feed_ms: waterfall.feed_phases,
         converged_ms: converged_us
             .filter(|_| not_converged.is_empty())
             .map(since_kill),
@@ -402,22 +402,6 @@ async fn kill_node(
         wait: false,
     });
     lab.commands.record(&lab.ensemble, action, work).await
-}
-
-/// Returns the source of the phase timings, the timings from the event feeds alone, and the chosen
-/// timings. Captured packets take precedence over the feeds.
-fn choose_phase_timings(
-    kill: &LeaderKill,
-    events: &[LabEvent],
-) -> (Option<EventSource>, Option<Phases>, PhaseAnalysis) {
-    let [wire, feed] = waterfall::analyze_by_source(kill, events);
-    let is_complete = |(_, details): &(EventSource, PhaseAnalysis)| details.0.detect.is_some();
-    let feed_ms = is_complete(&feed).then_some(feed.1.0);
-    match (is_complete(&wire), is_complete(&feed)) {
-        (true, _) => (Some(wire.0), feed_ms, wire.1),
-        (false, true) => (Some(feed.0), feed_ms, feed.1),
-        (false, false) => (None, None, feed.1),
-    }
 }
 
 /// Typed value of [`Reelection::verdict`].

@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use zklab_base::event::{EventSource, LabEvent, LabEventKind, Role};
+use zklab_account::sources::shows_present_state;
+use zklab_base::event::{LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 
 use super::allowance::RETRANSMIT_US;
@@ -59,8 +60,7 @@ impl Leadership {
                 | LabEventKind::NodeExited { .. } => StateChange::Stops(node),
                 _ => continue,
             };
-            // A decoded packet may have been delayed, so it does not show the current state.
-            if event.src != EventSource::Wire {
+            if shows_present_state(event.src) {
                 changes.push((event.t_us, change));
             }
         }

@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
-use zklab_base::event::{EventSource, HexZxid};
+use zklab_account::interpretation::Interpretation;
+use zklab_base::event::HexZxid;
 use zklab_base::time_text::{format_exact_offset, format_time_of_day};
 use zklab_scenario::CheckResult;
 use zklab_scenario::artifacts::read::RunData;
@@ -27,6 +28,7 @@ use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use self::consequences::MissingTxns;
 use self::disk::SavedDisks;
+
 pub(crate) use self::disk::TxnPresence;
 pub(crate) use self::narrative::NarrativeStep;
 use self::protocol::ProtocolRecord;
@@ -162,6 +164,7 @@ pub(crate) struct Evidence<'a> {
     write: Option<SuspectWrite>,
     disks: SavedDisks,
     protocol: ProtocolRecord,
+    interpretation: Interpretation<'a>,
     nodes: Vec<String>,
 }
 
@@ -409,6 +412,7 @@ impl<'a> Evidence<'a> {
         zxids.extend(run_dir.flow.iter().map(|message| Zxid(message.zxid.0)));
         Self {
             disks: SavedDisks::read(&run_dir.dir, &nodes, &zxids, &requests),
+            interpretation: Interpretation::of(&run_dir.events),
             protocol: ProtocolRecord::of(&run_dir.events),
             witness: checks
                 .first()
@@ -423,13 +427,13 @@ impl<'a> Evidence<'a> {
 
     /// Adds the server's release to a finding, and the time at which its server log has the event.
     fn identify(&self, mut finding: Finding) -> Finding {
-        let (run, mut events) = (&self.run_dir.run, self.run_dir.events.iter());
-        if !events.any(|event| event.node_name() == finding.node && event.src == EventSource::Zkd)
-            && run.has_apache == Some(true)
-        {
+        let run = &self.run_dir.run;
+        let node = finding.node.parse().ok();
+        let is_zkd = node.is_some_and(|node| self.interpretation.has_ever_had_feed(node));
+        if !is_zkd && run.has_apache == Some(true) {
             finding.server.product = ServerProduct::Apache;
         }
-        finding.server.version = (finding.node.parse().ok())
+        finding.server.version = node
             .and_then(|node| run.servers.get(&node))
             .cloned()
             .unwrap_or_default();

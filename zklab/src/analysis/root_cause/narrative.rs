@@ -4,12 +4,9 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader};
-use std::mem::discriminant;
 
 use zkd_proto::ids::Zxid;
-use zklab_base::event::{
-    EventSource, FaultDetails, FaultKind, LabEvent, LabEventKind, sync_mode_name,
-};
+use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind, sync_mode_name};
 use zklab_base::time_text::format_duration;
 use zklab_ensemble::fault::disk::DiskEffect;
 
@@ -67,14 +64,7 @@ pub(super) fn all(evidence: &Evidence<'_>, findings: &[Finding]) -> Vec<Narrativ
     let flow = message_steps(evidence);
     let inside = |at_us: u64| begin <= at_us && at_us <= last;
     steps.extend(flow.into_iter().filter(|step| inside(step.at_us)));
-    for event in evidence
-        .run_dir
-        .events
-        .iter()
-        .filter(|event| inside(event.t_us))
-    {
-        steps.extend(event_step(evidence, event));
-    }
+    steps.extend(event_steps(evidence, |event| inside(event.t_us)));
     let broken = |finding: &Finding| {
         NarrativeStep::new(finding.at_us, &finding.node, finding.action.clone(), 0)
     };
@@ -177,9 +167,22 @@ fn connection_step(evidence: &Evidence<'_>, mark: &HistoryEntry) -> Option<Narra
     Some(NarrativeStep::new(at_us, &who, text, 1))
 }
 
-pub(super) fn event_step(evidence: &Evidence<'_>, event: &LabEvent) -> Option<NarrativeStep> {
+/// Returns the steps of the selected events. What several sources report has one step.
+pub(super) fn event_steps(
+    evidence: &Evidence<'_>,
+    is_selected: impl Fn(&LabEvent) -> bool,
+) -> impl Iterator<Item = NarrativeStep> {
+    let interpretation = &evidence.interpretation;
+    (interpretation.readings().iter())
+        .filter(move |(event, reading)| {
+            is_selected(event) && interpretation.is_best_report(event, reading)
+        })
+        .filter_map(|(event, _)| event_step(evidence, event))
+}
+
+fn event_step(evidence: &Evidence<'_>, event: &LabEvent) -> Option<NarrativeStep> {
     let (description, weight) = match &event.kind {
-        LabEventKind::Sync { .. } => return sync_step(evidence, event),
+        LabEventKind::Sync { .. } => return sync_step(event),
         LabEventKind::FaultOn(details) => return fault_step(event.t_us, details, false),
         LabEventKind::FaultOff(details) => return fault_step(event.t_us, details, true),
         LabEventKind::NodeExited {
@@ -199,10 +202,7 @@ pub(super) fn event_step(evidence: &Evidence<'_>, event: &LabEvent) -> Option<Na
             let text = format!("starts; the last zxid on its disk is {zxid}{lacks}");
             (text, 1)
         }
-        // Prefer the server's own event, which is exact, to one inferred from packets.
-        LabEventKind::LeaderElected { epoch }
-            if event.src == EventSource::Zkd || !is_in_node_event_feed(evidence, event) =>
-        {
+        LabEventKind::LeaderElected { epoch } => {
             let last = evidence.protocol.initial_histories.get(epoch);
             let last = last.map(|zxid| format!("; its last zxid was {zxid}"));
             (
@@ -228,14 +228,6 @@ pub(super) fn event_step(evidence: &Evidence<'_>, event: &LabEvent) -> Option<Na
         description,
         weight,
     ))
-}
-
-/// Returns true if the node's own event feed reports events of this kind.
-fn is_in_node_event_feed(evidence: &Evidence<'_>, event: &LabEvent) -> bool {
-    let events = evidence.run_dir.events.iter();
-    events
-        .filter(|other| other.node == event.node && other.src == EventSource::Zkd)
-        .any(|other| discriminant(&other.kind) == discriminant(&event.kind))
 }
 
 fn fault_step(at_us: u64, details: &FaultDetails, is_healed: bool) -> Option<NarrativeStep> {
@@ -276,9 +268,8 @@ fn describe_kill(evidence: &Evidence<'_>, event: &LabEvent) -> String {
     format!("is killed{}", last.unwrap_or_default())
 }
 
-/// Returns a step for a learner that is synchronized. Prefers decoded packets, which have more
-/// detail, to the leader's event feed.
-fn sync_step(evidence: &Evidence<'_>, event: &LabEvent) -> Option<NarrativeStep> {
+/// Returns a step for a learner that is synchronized.
+fn sync_step(event: &LabEvent) -> Option<NarrativeStep> {
     let LabEventKind::Sync {
         to,
         mode,
@@ -290,11 +281,6 @@ fn sync_step(evidence: &Evidence<'_>, event: &LabEvent) -> Option<NarrativeStep>
     else {
         return None;
     };
-    if (event.src == EventSource::Wire) != evidence.protocol.has_messages()
-        || event.is_learners_own_sync()
-    {
-        return None;
-    }
 
     let txns = txns
         .map(|count| format!(", with {count} txns"))

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
-use zklab_base::event::{
-    DeliveryStatus, EventSource, LabEvent, LabEventKind, Role, WireMessageDetails,
-};
+use zklab_account::sources::is_from_packets;
+use zklab_base::event::{DeliveryStatus, LabEvent, LabEventKind, Role, WireMessageDetails};
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::disk::DiskEffect;
 
@@ -169,7 +168,7 @@ impl ElectionState {
             }
             // A learner has already accepted the epoch with its ACKEPOCH.
             &LabEventKind::EpochProposed { epoch }
-                if event.src == EventSource::Wire && epoch > self.epoch =>
+                if is_from_packets(event) && epoch > self.epoch =>
             {
                 self.epoch = epoch;
                 let (voted_epoch, last) = self.vote.take()?;

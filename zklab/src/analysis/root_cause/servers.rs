@@ -47,12 +47,7 @@ pub(super) fn history(evidence: &Evidence<'_>, node: &str) -> WriteHistoryOnServ
         ))
     });
 
-    let later = evidence
-        .run_dir
-        .events
-        .iter()
-        .filter(|event| event.t_us >= write_us);
-    let later = later.filter_map(|event| narrative::event_step(evidence, event));
+    let later = narrative::event_steps(evidence, |event| event.t_us >= write_us);
     let later = later.filter(|step| step.detail_level <= 1 && step.actors == [node]);
 
     let write = evidence

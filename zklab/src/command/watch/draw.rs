@@ -6,6 +6,8 @@ use ratatui::buffer::Buffer;
 use ratatui::layout::Rect;
 use ratatui::style::{Color, Modifier, Style};
 use zklab_account::LineKind;
+use zklab_account::views::fault_spans::FaultSpan;
+use zklab_account::views::lanes::NodeDisplayState;
 use zklab_base::event::{FaultKind, LabEventKind};
 use zklab_base::time_text::{format_exact_offset, format_ms, format_offset};
 use zklab_ensemble::cluster::status::{NodeStatus, Status};
@@ -13,7 +15,6 @@ use zklab_ensemble::cluster::status::{NodeStatus, Status};
 use super::color::{BLUE, CYAN, GRAY, GREEN, MAGENTA, ORANGE, RED};
 use super::model::{NodeLane, ViewModel};
 use crate::command::events;
-use crate::report::run::{FaultSpan, NodeDisplayState};
 
 /// Column at which the lanes and plots start. Labels are to its left.
 const LABEL_WIDTH: u16 = 34;
@@ -233,6 +234,7 @@ fn draw_lane(pen: &mut Painter<'_>, screen: &ViewModel, lane: &NodeLane, selecte
     let columns = pen.area.width - LABEL_WIDTH;
     let faults: Vec<&FaultSpan> = screen
         .faults
+        .all()
         .iter()
         .filter(|fault| {
             fault.affects(&lane.node) && !matches!(fault.what, FaultKind::Kill | FaultKind::Pause)
@@ -262,13 +264,7 @@ fn active_faults(
     top: u16,
     rows: u16,
 ) -> u16 {
-    let active = Vec::from_iter(
-        screen
-            .faults
-            .iter()
-            .filter(|fault| fault.stands)
-            .map(FaultSpan::short_name),
-    );
+    let active = Vec::from_iter(screen.faults.active().map(FaultSpan::short_name));
     let (mut text, style) = match active[..] {
         [] => ("none".to_owned(), dim()),
         _ => (active.join(" · "), plain().fg(RED)),

@@ -4,13 +4,15 @@ use std::collections::VecDeque;
 
 use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use zklab_account::TimelineLine;
+use zklab_account::state::EnsembleState;
+use zklab_account::views::fault_spans::FaultSpans;
+use zklab_account::views::lanes::NodeDisplayState;
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind, Role};
+use zklab_base::event::{FaultKind, HexZxid, LabEvent, LabEventKind, Role};
 use zklab_ensemble::cluster::status::{NodeState, NodeStatus, Status};
 use zklab_ensemble::supervisor::protocol::LabInfo;
 
 use super::feed::Update;
-use crate::report::run::{FaultSpan, NodeDisplayState};
 
 /// Maximum length of each history buffer. Older entries are dropped.
 const HISTORY_MAX: usize = 4_000;
@@ -35,8 +37,6 @@ pub(super) enum KeyAction {
 pub(super) struct NodeLane {
     /// Name of the node.
     pub(super) node: String,
-    /// Whether the node has its own event feed. Otherwise its state comes from polling and packets.
-    has_feed: bool,
     /// State changes with their times, oldest first.
     states: VecDeque<(u64, NodeDisplayState)>,
     /// Most recent status of the node.
@@ -51,7 +51,6 @@ impl NodeLane {
     fn new(node: String) -> Self {
         Self {
             node,
-            has_feed: false,
             states: VecDeque::new(),
             status: None,
             vote: None,
@@ -118,7 +117,9 @@ pub(super) struct ViewModel {
     now_us: u64,
     start_us: Option<u64>,
     pub(super) lanes: Vec<NodeLane>,
-    pub(super) faults: Vec<FaultSpan>,
+    /// The state machine that interprets the events, in the order of their arrival.
+    ensemble: EnsembleState,
+    pub(super) faults: FaultSpans,
     pub(super) status: Option<Status>,
     /// Recent events, oldest first.
     pub(super) events: VecDeque<LabEvent>,
@@ -149,7 +150,8 @@ impl ViewModel {
             now_us: 0,
             start_us: None,
             lanes: lanes.collect(),
-            faults: Vec::new(),
+            ensemble: EnsembleState::default(),
+            faults: FaultSpans::default(),
             status: None,
             events: VecDeque::new(),
             elections: VecDeque::new(),
@@ -249,16 +251,13 @@ impl ViewModel {
         }
 
         let node = event.node_name();
-        FaultSpan::follow(&mut self.faults, &event, u64::MAX);
-        if self.faults.len() > HISTORY_MAX
-            && let Some(oldest) = self.faults.iter().position(|fault| !fault.stands)
-        {
-            self.faults.remove(oldest);
+        let reading = self.ensemble.observe(&event);
+        self.faults.observe(&event, u64::MAX);
+        if self.faults.all().len() > HISTORY_MAX {
+            self.faults.forget_oldest();
         }
 
         if let Some(lane) = self.lanes.iter_mut().find(|lane| lane.node == node) {
-            lane.has_feed |= event.src == EventSource::Zkd
-                && matches!(event.kind, LabEventKind::NodeServing { .. });
             match &event.kind {
                 LabEventKind::ElectionVote { vote, zxid, .. } => {
                     if *vote == lane.node {
@@ -272,24 +271,19 @@ impl ViewModel {
                 LabEventKind::FaultOn(fault) | LabEventKind::FaultOff(fault)
                     if fault.what == FaultKind::Pause =>
                 {
-                    let mut active = self.faults.iter().filter(|fault| fault.stands);
+                    let mut active = self.faults.active();
                     lane.set_paused(event.t_us, active.any(|fault| fault.pauses(&lane.node)));
                 }
                 LabEventKind::NodeSuspended => lane.set_paused(event.t_us, true),
                 LabEventKind::NodeContinued => lane.set_paused(event.t_us, false),
                 _ => {}
             }
-            if let Some(state) = NodeDisplayState::of_event(&event)
-                && (event.src != EventSource::Wire || !lane.has_feed)
-            {
-                lane.push_state(event.t_us, state);
+            if let Some(transition) = reading.transition {
+                lane.push_state(event.t_us, NodeDisplayState::of_stage(transition.stage));
             }
         }
 
-        // Skip events decoded from packets if the server reports them itself.
-        let has_own_feed = |lane: &NodeLane| lane.has_feed && lane.node == node;
-        let is_duplicate = event.src == EventSource::Wire && self.lanes.iter().any(has_own_feed);
-        if !is_duplicate && is_shown_in_event_list(&event) {
+        if !reading.is_repeated() && is_shown_in_event_list(&event) {
             let position = self
                 .events
                 .iter()
@@ -320,7 +314,7 @@ impl ViewModel {
             };
 
             if let Some(state) = state_of(node)
-                && (!lane.has_feed
+                && (!self.ensemble.has_feed(node.id)
                     || matches!(state, NodeDisplayState::Down | NodeDisplayState::Paused))
             {
                 lane.push_state(

@@ -390,9 +390,9 @@ fn fault_that_is_reported_twice_ends_with_one_heal() {
     let hold = |kind: &str| json!({"kind": kind, "id": "h1", "what": "hold", "fault": "hold ACK"});
     event(&mut screen, 100, "", "fault", hold("fault.on"));
     event(&mut screen, 200, "", "fault", hold("fault.on"));
-    assert_eq!(screen.faults.iter().filter(|fault| fault.stands).count(), 1);
+    assert_eq!(screen.faults.active().count(), 1);
     event(&mut screen, 300, "", "fault", hold("fault.off"));
-    assert!(screen.faults.iter().all(|fault| !fault.stands));
+    assert_eq!(screen.faults.active().count(), 0);
 }
 
 #[test]

@@ -34,10 +34,7 @@ pub use self::markdown::{comparison, comparison_markdown, markdown};
 pub use self::table::table;
 pub(crate) use self::totals::{Totals, describe_attempts};
 use crate::analysis::root_cause::RootCause;
-pub use crate::analysis::timeline::{
-    EpochStart, FaultSpan, HostStall, LagSeries, NodeDisplayState, RunTimeline, StateSpan,
-    TimelineLane,
-};
+pub use crate::analysis::timeline::{EpochStart, HostStall, LagSeries, RunTimeline};
 pub use crate::analysis::witness::WitnessEntry;
 
 /// Writes `report.html` into a run directory and returns its path.

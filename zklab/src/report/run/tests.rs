@@ -206,7 +206,7 @@ fn real_run_with_events_removed_gives_ordered_frames() {
     for (period, offset) in (2..9).flat_map(|period| (0..=period).map(move |at| (period, at))) {
         let kept = (0..).zip(&all).filter(|(at, _)| at % period != offset);
         let events = Vec::from_iter(kept.map(|(_, event)| event.clone()));
-        let (records, _) = elections::replay(&events);
+        let records = elections::records(&events);
 
         for playback in playback::playbacks(&events, &elections::list(&events), &records) {
             let playback = json!(playback);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use zklab_base::event::EventSource;
+use zklab_account::views::waterfall::PhaseSource;
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::id::NodeId;
 use zklab_base::time_text::format_ms;
@@ -146,7 +146,7 @@ fn explanation(out: &Printer, record: &ElectionRecord, victim: NodeId) -> Vec<St
 fn feed_discrepancy_line(failover: &Reelection) -> Option<String> {
     let feed = failover
         .feed_ms
-        .filter(|_| failover.ms_from == Some(EventSource::Wire))?;
+        .filter(|_| failover.ms_from == Some(PhaseSource::Packets))?;
     let phases = [
         ("detect", failover.ms.detect, feed.detect),
         ("elect", failover.ms.elect, feed.elect),

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use zklab_account::views::fault_spans::FaultSpan;
 use zklab_base::time_text::format_duration;
 use zklab_scenario::{RunRecord, Verdict, program};
 
 use super::sweep::printable;
-use crate::analysis::timeline::FaultSpan;
 use crate::report::Printer;
 
 /// Maximum number of healed faults that are named.
@@ -50,7 +50,7 @@ impl FailureContext {
         let at_us = failed_us.unwrap_or(u64::MAX);
         let earlier = faults.iter().filter(|fault| fault.from_us <= at_us);
         let (active, mut healed): (Vec<_>, Vec<_>) = earlier
-            .partition(|fault| failed_us.is_some() && (fault.stands || at_us <= fault.to_us));
+            .partition(|fault| failed_us.is_some() && (fault.is_active || at_us <= fault.to_us));
 
         let mut fault_lines = Vec::from_iter(active.iter().map(|fault| {
             let age = format_duration(at_us - fault.from_us);
@@ -99,6 +99,7 @@ impl FailureContext {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::analysis::test_events::test_fault_span;
 
     #[test]
     fn fault_is_active_only_between_its_injection_and_its_heal() {
@@ -106,7 +107,7 @@ mod tests {
             text: "pause pg1".to_owned(),
             from_us: 10,
             to_us: 20,
-            ..FaultSpan::example()
+            ..test_fault_span()
         }];
         for at_us in 8..23 {
             let context = FailureContext::of_faults(&faults, Some(at_us));

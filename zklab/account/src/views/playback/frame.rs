@@ -10,7 +10,7 @@ use zklab_base::id::NodeId;
 
 use super::narration;
 use super::scene::{Scene, Step};
-use super::state::{EnsembleState, ServerState, Stage, Topic};
+use super::state::{Progress, SceneState, ServerState, Topic};
 
 /// Time for reading one word: 200 words a minute.
 const WORD_MS: usize = 300;
@@ -159,14 +159,14 @@ fn format_clock(us: u64) -> String {
 }
 
 impl ServerCard {
-    fn of(state: &EnsembleState<'_>, id: NodeId) -> Self {
+    fn of(state: &SceneState<'_>, id: NodeId) -> Self {
         let server = &state.servers[&id];
         let name = match server.stage {
-            Stage::Down(_) => "DOWN",
+            Progress::Down(_) => "DOWN",
             _ if state.is_paused(id) => "PAUSED",
-            Stage::Unknown => "UNKNOWN",
-            Stage::Starting => "STARTING",
-            Stage::Looking => "LOOKING",
+            Progress::Unknown => "UNKNOWN",
+            Progress::Starting => "STARTING",
+            Progress::Looking => "LOOKING",
             _ if server.leader == Some(id) => "LEADING",
             _ if server.is_observer => "OBSERVING",
             _ => "FOLLOWING",
@@ -184,38 +184,40 @@ impl ServerCard {
     }
 }
 
-fn activity(state: &EnsembleState<'_>, id: NodeId) -> String {
+fn activity(state: &SceneState<'_>, id: NodeId) -> String {
     let server = &state.servers[&id];
     let leader = (server.leader).map_or_else(|| "a leader".to_owned(), |id| id.to_string());
     let is_leader = server.leader == Some(id);
     let epoch = server.new_epoch.unwrap_or(0);
 
     match (server.stage, server.vote) {
-        (Stage::Down(why), _) => why.to_owned(),
+        (Progress::Down(why), _) => why.to_owned(),
         _ if state.is_paused(id) => "does not respond".to_owned(),
-        (Stage::Unknown, _) => "not recorded".to_owned(),
-        (Stage::Starting | Stage::Looking, _) if server.is_observer => "observer, no vote".into(),
-        (Stage::Starting | Stage::Looking, None) => "no vote seen".to_owned(),
-        (Stage::Starting | Stage::Looking, Some((.., candidate))) if candidate == id => {
+        (Progress::Unknown, _) => "not recorded".to_owned(),
+        (Progress::Starting | Progress::Looking, _) if server.is_observer => {
+            "observer, no vote".into()
+        }
+        (Progress::Starting | Progress::Looking, None) => "no vote seen".to_owned(),
+        (Progress::Starting | Progress::Looking, Some((.., candidate))) if candidate == id => {
             "votes for itself".to_owned()
         }
-        (Stage::Starting | Stage::Looking, Some((.., candidate))) => {
+        (Progress::Starting | Progress::Looking, Some((.., candidate))) => {
             format!("votes for {candidate}")
         }
-        (Stage::Decided, _) if is_leader => "won the vote".to_owned(),
-        (Stage::Decided, _) => format!("joins {leader}"),
-        (Stage::Accepted, _) if is_leader => format!("proposes epoch {epoch}"),
-        (Stage::Accepted, _) => format!("accepts epoch {epoch}"),
-        (Stage::Synchronized, _) if is_leader => "sends its log".to_owned(),
-        (Stage::Synchronized, _) => format!("confirms {leader}'s log"),
-        (Stage::Serving, _) if state.leader() == Some(id) => format!("leads epoch {epoch}"),
-        (Stage::Serving, _) if is_leader => "outdated leader".to_owned(),
-        (Stage::Serving, _) if server.is_observer => format!("observes {leader}"),
-        (Stage::Serving, _) => format!("follows {leader}"),
+        (Progress::Decided, _) if is_leader => "won the vote".to_owned(),
+        (Progress::Decided, _) => format!("joins {leader}"),
+        (Progress::Accepted, _) if is_leader => format!("proposes epoch {epoch}"),
+        (Progress::Accepted, _) => format!("accepts epoch {epoch}"),
+        (Progress::Synchronized, _) if is_leader => "sends its log".to_owned(),
+        (Progress::Synchronized, _) => format!("confirms {leader}'s log"),
+        (Progress::Serving, _) if state.leader() == Some(id) => format!("leads epoch {epoch}"),
+        (Progress::Serving, _) if is_leader => "outdated leader".to_owned(),
+        (Progress::Serving, _) if server.is_observer => format!("observes {leader}"),
+        (Progress::Serving, _) => format!("follows {leader}"),
     }
 }
 
-fn log_parts(state: &EnsembleState<'_>, server: &ServerState) -> Vec<(&'static str, HexZxid)> {
+fn log_parts(state: &SceneState<'_>, server: &ServerState) -> Vec<(&'static str, HexZxid)> {
     let Some(sync) = server.catch_up else {
         return Vec::from_iter(server.zxid.map(|zxid| ("kept", zxid)));
     };
@@ -330,7 +332,7 @@ fn is_subject(topic: &Topic, actors: &BTreeSet<NodeId>, message: &WireMessageDet
 }
 
 /// Counts the voters that have completed a phase, for each candidate or leader.
-fn tally(state: &EnsembleState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> {
+fn tally(state: &SceneState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> {
     let row = |id: NodeId| {
         let reached = |stage| {
             let voters = state.voters();
@@ -339,22 +341,22 @@ fn tally(state: &EnsembleState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> 
             voters.map(|(id, _)| id).collect()
         };
         let is_chosen =
-            |server: &ServerState| server.leader == Some(id) && server.stage < Stage::Serving;
+            |server: &ServerState| server.leader == Some(id) && server.stage < Progress::Serving;
         let is_chosen = state.servers.values().any(is_chosen);
 
         let (label, voters): (_, Vec<_>) = match phase {
             Phase::Election
                 if state.is_leading(id) && (is_chosen || state.servers[&id].vote.is_some()) =>
             {
-                (format!("Have {id} as leader"), reached(Stage::Decided))
+                (format!("Have {id} as leader"), reached(Progress::Decided))
             }
             Phase::Election => (format!("Vote for {id}"), state.votes_for(id)),
-            Phase::Discovery => (format!("Accept {id}'s epoch"), reached(Stage::Accepted)),
+            Phase::Discovery => (format!("Accept {id}'s epoch"), reached(Progress::Accepted)),
             Phase::Synchronization => {
                 let label = format!("Confirm that they have {id}'s log");
-                (label, reached(Stage::Synchronized))
+                (label, reached(Progress::Synchronized))
             }
-            Phase::Broadcast => (format!("Serve under {id}"), reached(Stage::Serving)),
+            Phase::Broadcast => (format!("Serve under {id}"), reached(Progress::Serving)),
         };
 
         let is_shown = match phase {
@@ -365,7 +367,7 @@ fn tally(state: &EnsembleState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> 
             }
             Phase::Broadcast
                 if state.voters().any(|(_, server)| {
-                    server.stage == Stage::Serving && server.leader.is_none()
+                    server.stage == Progress::Serving && server.leader.is_none()
                 }) =>
             {
                 false
@@ -381,7 +383,7 @@ fn tally(state: &EnsembleState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> 
 }
 
 /// Returns true if a server is joining another leader than this one.
-fn has_successor(state: &EnsembleState<'_>, leader: NodeId) -> bool {
-    let mut joining = (state.servers.values()).filter(|one| one.stage < Stage::Serving);
+fn has_successor(state: &SceneState<'_>, leader: NodeId) -> bool {
+    let mut joining = (state.servers.values()).filter(|one| one.stage < Progress::Serving);
     joining.any(|one| one.leader.is_some_and(|other| other != leader))
 }

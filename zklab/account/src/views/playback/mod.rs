@@ -21,7 +21,7 @@ use zklab_base::event::{HexZxid, LabEvent, LabEventKind};
 
 use self::frame::{Frame, Phase};
 use self::scene::{Scene, Step};
-use self::state::{EnsembleState, Topic};
+use self::state::{SceneState, Topic};
 use super::elections::Election;
 
 /// The frames of one election, rejoin or vote without a result.
@@ -47,7 +47,7 @@ pub fn playbacks(
     let mut scenes = Vec::from_iter(scenes.enumerate());
     scenes.sort_by_key(|(_, scene)| scene.from_us);
 
-    let mut state = EnsembleState::new(&events, records);
+    let mut state = SceneState::new(&events, records);
     let mut rest = events.as_slice();
     let mut all = Vec::new();
     for (index, scene) in scenes {
@@ -87,10 +87,10 @@ fn in_causal_order(events: &[LabEvent]) -> Vec<LabEvent> {
 /// topic gets only one step; when a slower server repeats it, the next step shows the effect.
 fn steps<'e>(
     scene: &Scene<'_>,
-    mut state: EnsembleState<'e>,
+    mut state: SceneState<'e>,
     events: &'e [LabEvent],
 ) -> Vec<Step<'e>> {
-    let new_step = |topic, t_us, state: &EnsembleState<'e>| Step {
+    let new_step = |topic, t_us, state: &SceneState<'e>| Step {
         topic,
         actions: Vec::new(),
         messages: Vec::new(),

@@ -9,7 +9,7 @@ use zklab_base::event::{DeliveryStatus, FaultDetails, FaultKind};
 use zklab_base::id::NodeId;
 
 use super::scene::{Scene, Step};
-use super::state::{Cause, EnsembleState, Stage, Topic};
+use super::state::{Cause, Progress, SceneState, Topic};
 use crate::state::server_links;
 use crate::views::elections::ElectionOutcome;
 
@@ -139,9 +139,9 @@ pub(super) fn details(scene: &Scene<'_>, step: &Step<'_>) -> Vec<String> {
 }
 
 /// Says why it is safe that several servers are LEADING, if they are.
-fn explain_several_leaders(state: &EnsembleState<'_>) -> Option<String> {
+fn explain_several_leaders(state: &SceneState<'_>) -> Option<String> {
     let leading = state.members().filter(|(id, server)| {
-        server.leader == Some(*id) && server.stage >= Stage::Decided && !state.is_paused(*id)
+        server.leader == Some(*id) && server.stage >= Progress::Decided && !state.is_paused(*id)
     });
     let leaders = Servers::from_iter(leading.map(|(id, _)| id));
     (leaders.len() > 1).then(|| {
@@ -161,7 +161,7 @@ fn explain_protocol(step: &Step<'_>) -> Option<&'static str> {
         syncs.any(|catch_up| catch_up.mode == SyncMode::Trunc || catch_up.discarded > Some(0));
 
     Some(match step.topic {
-        Topic::Vote(id) if state.servers[&id].stage == Stage::Serving => {
+        Topic::Vote(id) if state.servers[&id].stage == Progress::Serving => {
             "This repeats a vote of an election that is already over, with the values of that time"
         }
         Topic::Vote(_) => {
@@ -186,7 +186,7 @@ fn explain_protocol(step: &Step<'_>) -> Option<&'static str> {
     })
 }
 
-fn describe_start(state: &EnsembleState<'_>) -> String {
+fn describe_start(state: &SceneState<'_>) -> String {
     let start = match state.leader() {
         Some(leader) => format!("{leader} leads"),
         None => "no leader is known".to_owned(),
@@ -203,7 +203,7 @@ fn describe_start(state: &EnsembleState<'_>) -> String {
     format!("At first, {start}; a quorum is {quorum} of the {voters} voters")
 }
 
-fn describe_looking(state: &EnsembleState<'_>, id: NodeId) -> String {
+fn describe_looking(state: &SceneState<'_>, id: NodeId) -> String {
     let server = &state.servers[&id];
     let predicate = match server.vote {
         _ if server.is_observer => "[looks|look] for a leader, but observers do not vote",
@@ -329,7 +329,7 @@ fn describe_result(scene: &Scene<'_>) -> String {
 }
 
 /// Says what a server other than the winner had to do.
-fn describe_outcome(scene: &Scene<'_>, state: &EnsembleState<'_>, id: NodeId) -> String {
+fn describe_outcome(scene: &Scene<'_>, state: &SceneState<'_>, id: NodeId) -> String {
     let server = &state.servers[&id];
     let mut absent = scene.record.into_iter().flat_map(|record| &record.absent);
     let absence = match absent.find(|(absent, _)| *absent == id) {
@@ -340,7 +340,7 @@ fn describe_outcome(scene: &Scene<'_>, state: &EnsembleState<'_>, id: NodeId) ->
     match (absence, server.catch_up.as_ref().map(describe_sync)) {
         (Some(absence), Some(sync)) => format!("{absence}; [it|they] {sync}"),
         (Some(text), None) | (None, Some(text)) => text,
-        (None, None) if server.stage == Stage::Serving => {
+        (None, None) if server.stage == Progress::Serving => {
             "[serves|serve] clients; the synchronization was not recorded".to_owned()
         }
         (None, None) => "[is|are] not serving at the end".to_owned(),

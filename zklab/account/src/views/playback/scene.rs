@@ -6,7 +6,7 @@ use zklab_base::event::election::ElectionRecord;
 use zklab_base::event::{LabEvent, LabEventKind, WireMessageDetails};
 use zklab_base::id::NodeId;
 
-use super::state::{Action, EnsembleState, Topic};
+use super::state::{Action, SceneState, Topic};
 use crate::views::elections::{Election, ElectionOutcome};
 
 /// Consecutive actions on one topic, and the messages that arrived since the previous step.
@@ -17,7 +17,7 @@ pub(super) struct Step<'e> {
     /// Time of the last action.
     pub(super) t_us: u64,
     /// The state after the last action.
-    pub(super) state: EnsembleState<'e>,
+    pub(super) state: SceneState<'e>,
 }
 
 impl Step<'_> {

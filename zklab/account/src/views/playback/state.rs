@@ -6,13 +6,14 @@ use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
 use zklab_base::event::election::{CatchUp, Criterion, ElectionRecord};
 use zklab_base::event::{
-    DeliveryStatus, EventSource, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
+    DeliveryStatus, FaultDetails, FaultKind, HexZxid, LabEvent, LabEventKind, Role,
     WireMessageDetails,
 };
 use zklab_base::id::{NodeId, VotingRole};
 
 use crate::fault_periods::{FaultChange, FaultPeriods};
-use crate::state::server_links;
+use crate::sources::{Rank, Reading};
+use crate::state::{EnsembleState, server_links};
 
 /// Subject of a step. A node in a variant is the candidate or the leader, and a number its epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +88,7 @@ impl Action {
 
 /// Progress of a server, in the order of the protocol.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stage {
+pub(super) enum Progress {
     /// The server has no process, for this reason.
     Down(&'static str),
     #[default]
@@ -108,10 +109,9 @@ type Ballot = (i64, HexZxid, NodeId);
 /// What the events have shown of one server.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServerState {
-    pub(super) stage: Stage,
+    pub(super) stage: Progress,
     pub(super) is_observer: bool,
     pub(super) is_member: bool,
-    has_feed: bool,
     /// Whether the server's last message, if it looked like a vote, was of an earlier election.
     has_sent_old_vote: bool,
     /// The epoch of the last leader that the server followed or was.
@@ -126,16 +126,16 @@ pub(super) struct ServerState {
 
 impl ServerState {
     /// Enters a stage without a leader.
-    fn reset(&mut self, stage: Stage) {
+    fn reset(&mut self, stage: Progress) {
         // The transactions that a server logs while it serves are not recorded.
-        self.zxid = self.zxid.filter(|_| self.stage < Stage::Synchronized);
+        self.zxid = self.zxid.filter(|_| self.stage < Progress::Synchronized);
         (self.vote, self.leader, self.catch_up, self.new_epoch) = (None, None, None, None);
         self.stage = stage;
     }
 
-    fn advance(&mut self, stage: Stage, epoch: i64) {
+    fn advance(&mut self, stage: Progress, epoch: i64) {
         (self.stage, self.new_epoch) = (self.stage.max(stage), Some(epoch));
-        if stage >= Stage::Synchronized {
+        if stage >= Progress::Synchronized {
             self.epoch = Some(epoch);
         }
     }
@@ -143,15 +143,17 @@ impl ServerState {
 
 /// The servers and the active faults at one time.
 #[derive(Clone, Debug)]
-pub(super) struct EnsembleState<'e> {
+pub(super) struct SceneState<'e> {
     pub(super) servers: BTreeMap<NodeId, ServerState>,
     /// The faults on servers, apart from those that end a process.
     faults: FaultPeriods,
     has_packets: bool,
+    /// The state machine that ranks the events.
+    ensemble: EnsembleState,
     records: &'e [ElectionRecord],
 }
 
-impl<'e> EnsembleState<'e> {
+impl<'e> SceneState<'e> {
     /// Returns the state before the first of `events`.
     pub(super) fn new(events: &[LabEvent], records: &'e [ElectionRecord]) -> Self {
         let absent = records
@@ -164,8 +166,8 @@ impl<'e> EnsembleState<'e> {
             let own = events.iter().filter(|event| event.node == Some(id));
             let mut own = own.map(|event| &event.kind).peekable();
             let stage = match own.peek() {
-                None | Some(LabEventKind::NodeSpawned { .. }) => Stage::Down("not started"),
-                Some(_) => Stage::Unknown,
+                None | Some(LabEventKind::NodeSpawned { .. }) => Progress::Down("not started"),
+                Some(_) => Progress::Unknown,
             };
             let first_change = own.find_map(|kind| match kind {
                 LabEventKind::NodeAdded { membership } => Some((false, *membership)),
@@ -184,10 +186,12 @@ impl<'e> EnsembleState<'e> {
         };
 
         let is_packet = |event: &LabEvent| matches!(event.kind, LabEventKind::WireMessage(_));
+        let has_packets = events.iter().any(is_packet);
         Self {
             servers: ids.into_iter().map(|id| (id, server(id))).collect(),
             faults: FaultPeriods::default(),
-            has_packets: events.iter().any(is_packet),
+            has_packets,
+            ensemble: EnsembleState::with_packets(has_packets),
             records,
         }
     }
@@ -196,7 +200,7 @@ impl<'e> EnsembleState<'e> {
     pub(super) fn at_start_of_scene(&self) -> Self {
         let mut state = self.clone();
         for server in state.servers.values_mut() {
-            if server.stage == Stage::Serving {
+            if server.stage == Progress::Serving {
                 (server.zxid, server.vote, server.catch_up) = (None, None, None);
             }
         }
@@ -206,7 +210,7 @@ impl<'e> EnsembleState<'e> {
     /// Returns the servers that are in the ensemble, or are running in order to join it.
     pub(super) fn members(&self) -> impl Iterator<Item = (NodeId, &ServerState)> {
         let servers = self.servers.iter().map(|(id, server)| (*id, server));
-        servers.filter(|(_, server)| server.is_member || server.stage > Stage::Unknown)
+        servers.filter(|(_, server)| server.is_member || server.stage > Progress::Unknown)
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = (NodeId, &ServerState)> {
@@ -230,7 +234,7 @@ impl<'e> EnsembleState<'e> {
     /// Returns true if the server has established an epoch, and was not seen to give it up.
     pub(super) fn is_leading(&self, id: NodeId) -> bool {
         let server = self.servers.get(&id);
-        server.is_some_and(|one| one.leader == Some(id) && one.stage == Stage::Serving)
+        server.is_some_and(|one| one.leader == Some(id) && one.stage == Progress::Serving)
     }
 
     /// Returns the leader of the newest established epoch.
@@ -244,7 +248,7 @@ impl<'e> EnsembleState<'e> {
     }
 
     pub(super) fn is_running(&self, id: NodeId) -> bool {
-        (self.servers.get(&id)).is_some_and(|one| !matches!(one.stage, Stage::Down(_)))
+        (self.servers.get(&id)).is_some_and(|one| !matches!(one.stage, Progress::Down(_)))
     }
 
     pub(super) fn active_faults(&self) -> impl Iterator<Item = &FaultDetails> {
@@ -263,6 +267,7 @@ impl<'e> EnsembleState<'e> {
 
     /// Updates the state, and returns the action if the event is worth a sentence.
     pub(super) fn apply(&mut self, event: &'e LabEvent) -> Option<Action> {
+        let reading = self.ensemble.observe(event);
         let cause = match &event.kind {
             LabEventKind::FaultOn(fault) => self.on_fault(event, fault)?,
             LabEventKind::FaultOff(_) | LabEventKind::FaultFlipped { .. } => {
@@ -272,7 +277,7 @@ impl<'e> EnsembleState<'e> {
                 }
             }
             LabEventKind::WireMessage(message) => return self.on_message(message),
-            _ => return self.on_node_event(event.node?, event),
+            _ => return self.on_node_event(event.node?, event, &reading),
         };
 
         Some(Action {
@@ -294,7 +299,7 @@ impl<'e> EnsembleState<'e> {
         }
         if fault.what == FaultKind::Kill {
             for id in &fault.nodes {
-                self.servers.get_mut(id)?.reset(Stage::Down("killed"));
+                self.servers.get_mut(id)?.reset(Progress::Down("killed"));
             }
         }
         if !fault.what.ends_processes() {
@@ -325,28 +330,28 @@ impl<'e> EnsembleState<'e> {
 
         // After a reconfiguration, a learner can change its leader without an election.
         if message.msg == "ACKEPOCH"
-            && sender.stage == Stage::Serving
+            && sender.stage == Progress::Serving
             && message.epoch > sender.epoch
         {
-            sender.reset(Stage::Decided);
+            sender.reset(Progress::Decided);
             sender.leader = Some(to);
         }
 
         // A message that arrives after its sender has given up that leader changes nothing.
         let (topic, learner) = match (message.msg.as_str(), sender.leader?) {
             ("LEADERINFO", leader) if leader == from => {
-                sender.advance(Stage::Accepted, message.epoch?);
+                sender.advance(Progress::Accepted, message.epoch?);
                 (Topic::ProposeEpoch(from, message.epoch?), to)
             }
             (_, leader) if leader != to => return None,
             ("FOLLOWERINFO" | "OBSERVERINFO", _) => (Topic::Connect(to), from),
             ("ACKEPOCH", _) => {
-                sender.advance(Stage::Accepted, message.epoch?);
+                sender.advance(Progress::Accepted, message.epoch?);
                 sender.zxid = message.zxid;
                 (Topic::AcceptEpoch(to, message.epoch?), from)
             }
             ("ACK", _) => {
-                sender.advance(Stage::Synchronized, sender.new_epoch?);
+                sender.advance(Progress::Synchronized, sender.new_epoch?);
                 return None;
             }
             _ => return None,
@@ -354,16 +359,16 @@ impl<'e> EnsembleState<'e> {
         Some(Action::routine(topic, learner))
     }
 
-    fn on_node_event(&mut self, id: NodeId, event: &LabEvent) -> Option<Action> {
+    fn on_node_event(&mut self, id: NodeId, event: &LabEvent, reading: &Reading) -> Option<Action> {
         let is_running = self.is_running(id);
         let server = self.servers.get_mut(&id)?;
-        server.has_feed |= event.src == EventSource::Zkd;
 
         match &event.kind {
             LabEventKind::NodeSpawned { .. } => {
-                server.reset(Stage::Starting);
-                // The new process may be another program, and may have other data.
-                (server.has_feed, server.epoch, server.zxid) = (false, None, None);
+                server.reset(Progress::Starting);
+                // The new process may have other data.
+                server.epoch = None;
+                server.zxid = None;
                 return Some(Action::new(Topic::Start, id));
             }
             LabEventKind::NodeAdded { membership } => {
@@ -373,30 +378,32 @@ impl<'e> EnsembleState<'e> {
             LabEventKind::NodeRemoved { .. } => server.is_member = false,
             _ if !is_running => {}
             LabEventKind::NodeExited { .. } => {
-                server.reset(Stage::Down("exited"));
+                server.reset(Progress::Down("exited"));
                 return Some(Action::new(Topic::Exit, id));
             }
             LabEventKind::LeaderElected { epoch } => return self.on_established(id, *epoch),
-            LabEventKind::Sync { .. } => return self.on_sync(id, event),
+            LabEventKind::Sync { .. } if reading.is_best_for_sync() => {
+                return self.on_sync(id, event);
+            }
             LabEventKind::ElectionVote { .. } | LabEventKind::ElectionStarted { .. }
-                if event.src == EventSource::Wire && server.has_sent_old_vote => {}
+                if reading.is_from_packets() && server.has_sent_old_vote => {}
             LabEventKind::ElectionEnded { .. }
-                if event.src == EventSource::Wire && server.stage == Stage::Serving => {}
-            kind if self.is_best_source(id, event.src) => {
-                return self.on_progress(id, event.src, kind);
+                if reading.is_from_packets() && server.stage == Progress::Serving => {}
+            kind if self.shows_progress(id, reading) => {
+                return self.on_progress(id, reading, kind);
             }
             _ => {}
         }
         None
     }
 
-    /// Prefers a server's own feed to its packets, and those to polls, which lag. The packets of a
+    /// Returns true if an event is the best evidence of its server's progress. The packets of a
     /// server that is cut off from all others are not recorded.
-    fn is_best_source(&self, id: NodeId, src: EventSource) -> bool {
-        match src {
-            EventSource::Wire | EventSource::Probe if self.servers[&id].has_feed => false,
-            EventSource::Probe => !self.has_packets || self.is_isolated(id),
-            _ => true,
+    fn shows_progress(&self, id: NodeId, reading: &Reading) -> bool {
+        match reading.rank {
+            Rank::Best => true,
+            Rank::Lagging | Rank::Late => self.is_isolated(id),
+            Rank::Repeated => false,
         }
     }
 
@@ -405,17 +412,22 @@ impl<'e> EnsembleState<'e> {
         (self.voters()).all(|(to, _)| to == id || !self.is_running(to) || cuts.contains(&(id, to)))
     }
 
-    fn on_progress(&mut self, id: NodeId, src: EventSource, kind: &LabEventKind) -> Option<Action> {
+    fn on_progress(
+        &mut self,
+        id: NodeId,
+        reading: &Reading,
+        kind: &LabEventKind,
+    ) -> Option<Action> {
         let server = self.servers.get_mut(&id)?;
         match *kind {
             LabEventKind::NodeRecovered { zxid, .. } => server.zxid = Some(zxid),
-            LabEventKind::ElectionStarted { ref reason } if server.stage != Stage::Looking => {
+            LabEventKind::ElectionStarted { ref reason } if server.stage != Progress::Looking => {
                 // Packets and polls only suggest a reason.
-                let cause = match src == EventSource::Zkd && server.stage != Stage::Starting {
+                let cause = match reading.is_own_report() && server.stage != Progress::Starting {
                     true => Cause::Reported(reason.clone()),
                     false => Cause::Unknown,
                 };
-                server.reset(Stage::Looking);
+                server.reset(Progress::Looking);
                 return Some(Action::new(Topic::Looking, id).because(cause));
             }
             LabEventKind::ElectionVote {
@@ -429,7 +441,7 @@ impl<'e> EnsembleState<'e> {
             }
             LabEventKind::ElectionEnded { ref winner, .. } => {
                 let winner = winner.parse().ok()?;
-                (server.stage, server.leader) = (Stage::Decided, Some(winner));
+                (server.stage, server.leader) = (Progress::Decided, Some(winner));
                 return Some(match self.is_leading(winner) {
                     true => Action::new(Topic::Join(winner), id),
                     false => Action::routine(Topic::Decision(winner), id),
@@ -440,14 +452,14 @@ impl<'e> EnsembleState<'e> {
                     leader if leader == id => Topic::ProposeEpoch(id, epoch),
                     leader => Topic::AcceptEpoch(leader, epoch),
                 };
-                server.advance(Stage::Accepted, epoch);
+                server.advance(Progress::Accepted, epoch);
                 return Some(Action::routine(topic, id));
             }
             // A learner counts toward the quorum only when its ACK arrives.
             LabEventKind::EpochAcked { epoch } if self.has_packets && server.leader != Some(id) => {
                 server.epoch = Some(epoch)
             }
-            LabEventKind::EpochAcked { epoch } => server.advance(Stage::Synchronized, epoch),
+            LabEventKind::EpochAcked { epoch } => server.advance(Progress::Synchronized, epoch),
             LabEventKind::NodeServing {
                 role: Role::Leader,
                 epoch,
@@ -456,23 +468,23 @@ impl<'e> EnsembleState<'e> {
                 return self.on_established(id, epoch);
             }
             LabEventKind::NodeServing { epoch, .. } | LabEventKind::UpToDate { epoch, .. } => {
-                return self.on_serving(id, src, epoch);
+                return self.on_serving(id, reading, epoch);
             }
             _ => {}
         }
         None
     }
 
-    fn on_serving(&mut self, id: NodeId, src: EventSource, epoch: i64) -> Option<Action> {
+    fn on_serving(&mut self, id: NodeId, reading: &Reading, epoch: i64) -> Option<Action> {
         // After a loss of all data, an epoch can have had several leaders.
         let records = self.records.iter().filter(|record| record.epoch == epoch);
         let leaders = records.map(|record| record.leader);
         let leader = leaders.min_by_key(|leader| !self.is_leading(*leader));
 
         // A poll shows the epoch of the last zxid, which may be that of an earlier leader.
-        let is_known = src != EventSource::Probe || leader.is_some() && leader == self.leader();
+        let is_known = !reading.is_polled() || leader.is_some() && leader == self.leader();
         let server = self.servers.get_mut(&id)?;
-        server.advance(Stage::Serving, epoch);
+        server.advance(Progress::Serving, epoch);
         server.leader = leader.or(server.leader).filter(|_| is_known);
         server.epoch = is_known.then_some(epoch);
         Some(Action::routine(Topic::Serve, id))
@@ -480,14 +492,14 @@ impl<'e> EnsembleState<'e> {
 
     fn on_vote(&mut self, id: NodeId, ballot: Option<Ballot>) -> Option<Action> {
         let voter = self.servers.get_mut(&id)?;
-        if voter.stage != Stage::Looking {
-            voter.reset(Stage::Looking);
+        if voter.stage != Progress::Looking {
+            voter.reset(Progress::Looking);
         }
         let previous = std::mem::replace(&mut voter.vote, ballot);
         let new @ (epoch, zxid, candidate) = ballot?;
         // A vote carries its candidate's values, even if that server's own vote was not recorded.
         let named = self.servers.get_mut(&candidate)?;
-        if candidate == id || named.stage == Stage::Looking && named.zxid.is_none() {
+        if candidate == id || named.stage == Progress::Looking && named.zxid.is_none() {
             (named.epoch, named.zxid) = (Some(epoch), Some(zxid));
         }
         let cause = match previous {
@@ -511,25 +523,25 @@ impl<'e> EnsembleState<'e> {
             return None;
         }
         server.leader = Some(id);
-        server.advance(Stage::Serving, epoch);
+        server.advance(Progress::Serving, epoch);
         Some(Action::new(Topic::Established(id, epoch), id))
     }
 
     fn on_sync(&mut self, reporter: NodeId, event: &LabEvent) -> Option<Action> {
         let sync = CatchUp::of_event(&event.kind, self.records)?;
         let learner = self.servers.get(&sync.id)?;
-        // Only packets show the number of transactions.
-        let is_best = match self.has_packets {
-            true => event.src == EventSource::Wire && learner.leader == Some(reporter),
-            false => reporter == sync.id || !learner.has_feed,
+        // Of the two ends that report a synchronization, only one counts.
+        let is_best_end = match self.has_packets {
+            true => learner.leader == Some(reporter),
+            false => reporter == sync.id || !self.ensemble.has_feed(sync.id),
         };
-        if !is_best {
+        if !is_best_end {
             return None;
         }
         let leader = self.servers.get_mut(&learner.leader.unwrap_or(reporter))?;
         let record = (self.records.iter()).find(|one| Some(one.epoch) == leader.new_epoch);
         let end = match leader.stage {
-            Stage::Serving => last_zxid_after(&sync, record),
+            Progress::Serving => last_zxid_after(&sync, record),
             // A leader appends nothing to its log before it is established.
             _ => leader.zxid.or(last_zxid_after(&sync, record)),
         };

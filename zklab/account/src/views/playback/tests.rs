@@ -60,7 +60,7 @@ fn play_all(events: &[LabEvent]) -> Vec<Playback> {
     playbacks(
         events,
         &elections::list(events),
-        &elections::replay(events).0,
+        &elections::records(events),
     )
 }
 

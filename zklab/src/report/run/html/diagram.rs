@@ -48,7 +48,7 @@ pub(super) fn elections_section(
     page.element("h2", &[], "Elections and their messages");
     page.element("p", &[("class", &"reason")], election_summary::LEGEND);
 
-    let records = elections::replay(events).0;
+    let records = elections::records(events);
     let mut drawn = 0;
     let selected = focus.select(&timeline.elections, &records);
     let playbacks = playbacks(events, &timeline.elections, &records);

@@ -1,11 +1,12 @@
 //! Draws faults: a labeled bar above the lanes, and a band across the lanes of the affected nodes.
 
+use zklab_account::views::fault_spans::FaultSpan;
 use zklab_base::event::FaultKind;
 use zklab_base::time_text::format_exact_offset;
 
 use super::super::canvas::{Canvas, TimeScale, bar, text_width};
 use super::lanes;
-use crate::analysis::timeline::{FaultSpan, RunTimeline};
+use crate::analysis::timeline::RunTimeline;
 
 const ROW_SPACING: f64 = 18.0;
 const HEIGHT: f64 = 14.0;
@@ -86,7 +87,7 @@ fn draw_fault(
     timeline: &RunTimeline,
     lanes_y: f64,
 ) {
-    let until = if fault.stands {
+    let until = if fault.is_active {
         "to the end".to_owned()
     } else {
         format!("to {}", format_exact_offset(fault.to_us))
@@ -128,6 +129,7 @@ fn listed(prefix: &str, names: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::analysis::test_events::test_fault_span;
 
     #[test]
     fn wide_label_reserves_space_after_its_bar() {
@@ -136,7 +138,7 @@ mod tests {
             text: text.to_owned(),
             from_us,
             to_us,
-            ..FaultSpan::example()
+            ..test_fault_span()
         };
         let (long, short) = (
             fault("pause n1", 0, 400_000),

@@ -2,10 +2,11 @@
 //! host stalls in the background.
 
 use zklab_account::length_us;
+use zklab_account::views::lanes::{NodeDisplayState, TimelineLane};
 use zklab_base::time_text::{format_duration, format_exact_offset};
 
 use super::super::canvas::{Canvas, bar};
-use crate::analysis::timeline::{HostStall, NodeDisplayState, RunTimeline, TimelineLane};
+use crate::analysis::timeline::{HostStall, RunTimeline};
 
 /// Height of a lane, and distance from one lane to the next.
 pub(super) const HEIGHT: f64 = 24.0;

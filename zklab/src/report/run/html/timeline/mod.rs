@@ -7,6 +7,7 @@ mod lanes;
 mod marks;
 
 use serde_json::json;
+use zklab_account::views::lanes::NodeDisplayState;
 use zklab_base::time_text::format_offset;
 use zklab_scenario::artifacts::read::RunData;
 
@@ -15,7 +16,7 @@ use super::canvas::{Canvas, IDLE_DRAWN_US, TimeScale};
 use super::owners;
 use super::plots::Plots;
 use crate::analysis::owners::OwnerHistory;
-use crate::analysis::timeline::{NodeDisplayState, RunTimeline};
+use crate::analysis::timeline::RunTimeline;
 use crate::analysis::witness::WitnessEntry;
 use crate::report::markup::Markup;
 
@@ -135,7 +136,7 @@ pub(super) fn draw(
 /// Returns the end of the compared period: the end of the workload or of the last fault. The rest
 /// of a run is only waiting.
 fn compared_end_us(run_dir: &RunData, timeline: &RunTimeline) -> u64 {
-    let faults = timeline.faults.iter().filter(|fault| !fault.stands);
+    let faults = timeline.faults.iter().filter(|fault| !fault.is_active);
     let last = faults.map(|fault| fault.to_us).max().unwrap_or_default();
     match last.max(run_dir.load.end_us()) {
         0 => timeline.end_us,
