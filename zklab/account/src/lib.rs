@@ -16,9 +16,9 @@
 //! - **Write pause:** a write of the lab's own clients was waiting, and none was acknowledged
 //!   (`write_pause`).
 //!
-//! One state machine, [`state::EnsembleState`], consumes the events. It ranks a server's feed, packets
-//! and polls (`sources`), and emits the transitions of each process (`transition`). The account and
-//! all `views` use its readings.
+//! One state machine, [`state::EnsembleState`], consumes the events. It ranks a server's feed,
+//! packets and polls (`sources`), and emits the transitions of each process (`transition`). The
+//! account and all `views` use its readings.
 //!
 //! The account blames nothing. An outage belongs to a step only if that step's own event removed the
 //! quorum. An election goes with its outage, and a catch-up with its start, heal or outage.

@@ -1,8 +1,10 @@
-//! Ranks the three sources that show what a server does: its own event feed, its packets, and polls.
+//! Ranks the three sources that show what a server does: its own event feed, its packets, and
+//! polls.
 //!
 //! The feed takes precedence over packets, and packets over polls. The ranking holds for one
-//! process, because a restart can switch a node between zkd, which has a feed, and Apache ZooKeeper,
-//! which has none. Invariant: no code outside this crate compares the sources of events.
+//! process, because a restart can switch a node between zkd, which has a feed, and Apache
+//! ZooKeeper, which has none. Code outside this crate uses readings and the queries of this module,
+//! and does not compare sources itself.
 
 use std::collections::BTreeMap;
 
@@ -63,8 +65,8 @@ impl Reading {
         self.source == EventSource::Probe
     }
 
-    /// Returns true if the event's source is the best for a learner synchronization. Packets outrank
-    /// a feed there, because only they show how much was sent.
+    /// Returns true if the event's source is the best for a learner synchronization. Packets
+    /// outrank a feed there, because only they show how much was sent.
     pub(crate) fn is_best_for_sync(&self) -> bool {
         self.is_from_packets() == self.has_packets
     }
@@ -79,6 +81,20 @@ pub fn shows_present_state(source: EventSource) -> bool {
 /// Returns true if the event is a packet, or was inferred from one.
 pub fn is_from_packets(event: &LabEvent) -> bool {
     event.src == EventSource::Wire
+}
+
+/// Returns true if a server has reported the event in its own feed, which only zkd has.
+pub fn is_from_feed(event: &LabEvent) -> bool {
+    event.src == EventSource::Zkd
+}
+
+/// Counts how often something occurred. A server and its packets can report the same occurrence, so
+/// the source that has reported more counts.
+pub fn count_occurrences<'e>(reports: impl Iterator<Item = &'e LabEvent> + Clone) -> usize {
+    let by_packets = (reports.clone())
+        .filter(|event| is_from_packets(event))
+        .count();
+    by_packets.max(reports.count() - by_packets)
 }
 
 /// The sources of one process.

@@ -27,7 +27,8 @@ const UPGRADE: &str = "proc node.spawned pid=1
     proc node.exited expected=true
     wire election.started reason=vote";
 
-/// Parses the events of n1 from lines of the form `SOURCE KIND KEY=VALUE...`, which are 10 µs apart.
+/// Parses the events of n1 from lines of the form `SOURCE KIND KEY=VALUE...`, which are 10 µs
+/// apart.
 fn events_of(script: &str) -> Vec<LabEvent> {
     let event = |(number, line): (u64, &str)| {
         let words = Vec::from_iter(line.split_whitespace());

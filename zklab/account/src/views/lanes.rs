@@ -111,8 +111,8 @@ pub struct TimelineLane {
 }
 
 impl TimelineLane {
-    /// Builds a node's lane until `end_us`. The periodic `samples` of its state, each with its time,
-    /// complete the transitions of a process that has no feed.
+    /// Builds a node's lane until `end_us`. The periodic `samples` of its state, each with its
+    /// time, complete the transitions of a process that has no feed.
     pub fn of(
         interpretation: &Interpretation<'_>,
         node: NodeId,

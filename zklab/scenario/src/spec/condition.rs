@@ -1,7 +1,8 @@
 //! Step triggers: another step, an event, or a state of the lab.
 
+use zklab_account::sources::{count_occurrences, shows_present_state};
 use zklab_base::error::LabError;
-use zklab_base::event::{EventSource, LabEvent, LabEventKind, Role};
+use zklab_base::event::{LabEvent, LabEventKind, Role};
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::select::expand_numbers;
 use zklab_ensemble::fault::amount::{AmountDistribution, Unit};
@@ -295,8 +296,7 @@ impl ObservedLab {
             _ => {}
         }
 
-        // An event from the packet decoder can arrive after a newer one from the server.
-        let Some(node) = event.node.filter(|_| event.src != EventSource::Wire) else {
+        let Some(node) = event.node.filter(|_| shows_present_state(event.src)) else {
             return;
         };
         let state = match &event.kind {
@@ -336,13 +336,7 @@ impl ObservedLab {
                 let matching = since.iter().filter(|event| {
                     (node.is_none() || event.node == *node) && event.kind_name() == *kind
                 });
-                // A server and the packet decoder can report the same event, so do not add their
-                // counts.
-                let all = matching.clone().count();
-                let wire = matching
-                    .filter(|event| event.src == EventSource::Wire)
-                    .count();
-                wire.max(all - wire) as u64 >= *nth
+                count_occurrences(matching) as u64 >= *nth
             }
             WhenCondition::State { node, state } => self.node_is_in_state(*node, state),
             WhenCondition::Quorum(wanted) => self.quorum == *wanted,

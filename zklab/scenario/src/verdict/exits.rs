@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use zklab_base::event::{EventSource, FaultKind, LabEvent, LabEventKind};
+use zklab_account::sources::is_from_feed;
+use zklab_base::event::{FaultKind, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::disk::DiskEffect;
 use zklab_ensemble::node::process::ExitReason;
@@ -41,7 +42,7 @@ struct NodeHistory<'e> {
 
 impl<'e> NodeHistory<'e> {
     fn observe(&mut self, event: &'e LabEvent) {
-        self.has_feed |= event.src == EventSource::Zkd;
+        self.has_feed |= is_from_feed(event);
         if let LabEventKind::NodeExited { expected, .. } = event.kind {
             self.has_exited_by_itself = !expected;
         }
@@ -220,6 +221,7 @@ fn last_line(log: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use zklab_base::event::EventSource;
     use zklab_base::event::FaultDetails;
     use zklab_base::event::fault_outcome::FaultOutcome;
 

@@ -3,7 +3,8 @@
 //! Such a server copies its leader's data, after which every other check passes.
 
 use zkd_proto::event::SyncMode;
-use zklab_base::event::{EventSource, LabEvent, LabEventKind};
+use zklab_account::sources::is_from_feed;
+use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_ensemble::fault::disk::DiskEffect;
 use zklab_ensemble::observe::txn_trace::ServerProgress;
 
@@ -35,9 +36,8 @@ pub(super) fn check(run: &RunEvidence) -> Checked<CheckResult> {
 
     let mut nodes = facts.setup.nodes.clone();
     nodes.retain(|node| {
-        let is_from_feed =
-            |event: &LabEvent| event.node == Some(*node) && event.src == EventSource::Zkd;
-        run.events.iter().any(is_from_feed)
+        let is_own_report = |event: &LabEvent| event.node == Some(*node) && is_from_feed(event);
+        run.events.iter().any(is_own_report)
     });
     if nodes.is_empty() {
         return Err(Omission::inapplicable(
