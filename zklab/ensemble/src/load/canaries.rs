@@ -23,11 +23,12 @@ use zklab_net::probe::login::Login;
 use zklab_net::probe::session::{Response, SessionEvent};
 
 use super::access::{CONNECT_TIMEOUT, describe};
+use super::handle::{LoadHandle, READY_TIMEOUT};
 use super::monitors::{MonitorClient, MonitorContext};
 use super::probe_writer::ProbeWriter;
 use super::request::LoadRequest;
 use super::session_log::{ClientRole, SessionRecorder};
-use super::{LoadHandle, READY_TIMEOUT, SubtreeClient};
+use super::subtree::SubtreeClient;
 
 /// Interval between two writes of one canary, and the longest time between checks of its timers.
 pub const WRITE_INTERVAL: Duration = Duration::from_millis(200);

@@ -10,7 +10,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use zklab_base::clock::now_us;
 
-use super::READY_TIMEOUT;
+/// Time for all attempts of one request during setup and while reading the final state.
+pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Sender of write pauses, each with its period in µs and whether it has not ended yet.
 type PauseSender = Sender<(Range<u64>, bool)>;

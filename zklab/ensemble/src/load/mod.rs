@@ -44,15 +44,13 @@ use self::client::BuiltinClient;
 pub use self::client_kind::ClientKind;
 use self::generator::{MULTI_PAIR_COUNT, OpGenerator, REGISTER_COUNT};
 pub use self::handle::LoadHandle;
+use self::handle::READY_TIMEOUT;
 pub use self::mix::{OpMix, WorkloadOp};
 pub use self::probe_writer::ProbeWriter;
 use self::recorder::{OpStats, Recorder};
 use self::request::LoadRequest;
 pub use self::subtree::{LeftoverEphemeral, SubtreeClient, probe_server};
 use self::third_party_client::ThirdPartyClient;
-
-/// Time for all attempts of one request during setup and while reading the final state.
-const READY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Interval at which the workload evaluates its write pauses.
 const WRITE_PAUSE_INTERVAL: Duration = Duration::from_millis(250);

@@ -26,9 +26,9 @@ use zklab_net::probe::session::{Session, SessionError};
 use super::access::{CONNECT_TIMEOUT, ConnectionSettings, describe};
 use super::client::BuiltinClient;
 use super::generator::OpGenerator;
+use super::handle::{LoadHandle, READY_TIMEOUT};
 use super::recorder::Recorder;
 use super::request::{self, LoadRequest, RequestPart};
-use super::{LoadHandle, READY_TIMEOUT};
 use crate::node::credentials::lockout_error;
 
 /// Name prefix of the workload's root znode, which is created as a sequential znode.

@@ -13,7 +13,7 @@ use zklab_base::id::NodeId;
 use zklab_net::probe::session::{Response, Session, SessionError};
 use zklab_net::relay::HexSessionId;
 
-use super::MonitorContext;
+use super::context::MonitorContext;
 use crate::load::access::CONNECT_TIMEOUT;
 use crate::load::request::LoadRequest;
 use crate::load::session_log::{ClientRole, SessionIndex};

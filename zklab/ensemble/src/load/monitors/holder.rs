@@ -18,9 +18,12 @@ use zklab_net::probe::session::SessionError;
 use zklab_net::relay::HexSessionId;
 
 use super::client::MonitorClient;
-use super::{LOCKS_PATH, MonitorContext, StartToken};
+use super::context::{MonitorContext, StartToken};
 use crate::load::request::LoadRequest;
 use crate::load::session_log::{ClientRole, LockListing};
+
+/// Parent of the locks. Each lock is an ephemeral znode that is named after its session.
+pub const LOCKS_PATH: &str = "/zklab-locks";
 
 /// Delay after a failed attempt to connect, and between two checks of a silent holder's lock.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

@@ -5,30 +5,27 @@
 //! record what they observe, in a `SessionLog`.
 
 mod client;
+mod context;
 mod holder;
 mod writer;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Interval, MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 use zklab_base::id::NodeId;
 use zklab_net::probe::login::Login;
 
 pub(super) use self::client::MonitorClient;
-use super::LoadHandle;
+pub(super) use self::context::MonitorContext;
+pub use self::context::WRITE_INTERVAL;
+pub use self::holder::LOCKS_PATH;
 use super::access::CONNECT_TIMEOUT;
+use super::handle::LoadHandle;
 use super::session_log::{ClientRole, SessionRecorder};
-use crate::load::ConnectionSettings;
-
-/// Interval between two writes of all writers together. It is the resolution of a write pause.
-pub const WRITE_INTERVAL: Duration = Duration::from_millis(20);
-/// Parent of the locks. Each lock is an ephemeral znode that is named after its session.
-pub const LOCKS_PATH: &str = "/zklab-locks";
 
 /// Selection of the monitors to run.
 #[derive(Clone, Debug)]
@@ -43,51 +40,6 @@ pub struct MonitorConfig {
     /// The identity of all monitors.
     pub login: Login,
 }
-
-/// State that all monitors, or all canaries, share.
-#[derive(Debug)]
-pub(super) struct MonitorContext {
-    pub(super) servers: Vec<(NodeId, SocketAddr)>,
-    pub(super) access: Arc<ConnectionSettings>,
-    pub(super) recorder: SessionRecorder,
-    /// No writer or holder writes or opens a session after this workload has stopped.
-    pub(super) workload: LoadHandle,
-    /// The writers queue for its ticks, so that the others take the turns of one that waits.
-    write_turns: Mutex<Interval>,
-    /// When each server last acknowledged a write, on the monotonic clock.
-    last_acks_us: Vec<AtomicU64>,
-}
-
-impl MonitorContext {
-    pub(super) fn new(
-        servers: Vec<(NodeId, SocketAddr)>,
-        login: &Login,
-        workload: &LoadHandle,
-        recorder: &SessionRecorder,
-    ) -> Arc<Self> {
-        let mut turns = interval(WRITE_INTERVAL);
-        turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Arc::new(Self {
-            last_acks_us: servers.iter().map(|_| AtomicU64::new(0)).collect(),
-            servers,
-            access: Arc::new(ConnectionSettings::of_lab(login)),
-            recorder: recorder.clone(),
-            workload: workload.clone(),
-            write_turns: Mutex::new(turns),
-        })
-    }
-
-    fn last_ack_us(&self) -> u64 {
-        let times = self
-            .last_acks_us
-            .iter()
-            .map(|us| us.load(Ordering::Relaxed));
-        times.max().unwrap_or(0)
-    }
-}
-
-/// Token that a monitor drops after its first attempt to do its job.
-type StartToken = Option<watch::Receiver<()>>;
 
 /// The running monitors of a lab. Dropping this value aborts them.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use zklab_base::clock::now_us;
 
 use super::client::MonitorClient;
-use super::{MonitorContext, StartToken, WRITE_INTERVAL};
+use super::context::{MonitorContext, StartToken, WRITE_INTERVAL};
 use crate::load::probe_writer::ProbeWriter;
 
 /// Interval between attempts to connect while other servers acknowledge writes. Apache ZooKeeper

@@ -1,64 +1,28 @@
 //! Probes that show whether one server responds to each kind of request, and responds correctly.
 
+mod error;
 mod features;
 mod model;
 mod script;
 mod script_client;
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use zkd_proto::error::ErrorCode;
-use zkd_proto::ids::{SessionId, Xid};
-use zkd_proto::jute::{DecodeError, Reader};
+use zkd_proto::ids::Xid;
+use zkd_proto::jute::Reader;
 use zkd_proto::record::opcode::OpCode;
 use zklab_check::history::OpKind;
 use zklab_net::probe::login::Login;
 use zklab_net::probe::session::{Session, SessionError};
 
+use self::error::has_lost_connection;
+pub use self::error::{ProbeError, ProbeResult};
 pub use self::features::ServerFeatures;
 pub use self::script_client::probe_semantics;
 use super::probe_writer::ABSENT_PATH;
 use super::request::{LoadRequest, RequestPart};
-
-/// Reason why a probe's request did not get its correct response.
-#[derive(Debug)]
-pub enum ProbeError {
-    /// The request failed.
-    Failed(SessionError),
-    /// The server sent this wrong response.
-    Wrong(String),
-}
-
-/// Result of a probe. The error starts with a description of the request.
-pub type ProbeResult = Result<(), (String, ProbeError)>;
-
-impl fmt::Display for ProbeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Failed(error) => error.fmt(f),
-            Self::Wrong(text) => f.write_str(text),
-        }
-    }
-}
-
-impl From<SessionError> for ProbeError {
-    fn from(error: SessionError) -> Self {
-        Self::Failed(error)
-    }
-}
-
-impl From<DecodeError> for ProbeError {
-    fn from(error: DecodeError) -> Self {
-        Self::Wrong(SessionError::from(error).to_string())
-    }
-}
-
-/// Returns the path of the top-level znode that a probe's session creates.
-fn probe_path(session: SessionId) -> String {
-    format!("/probe-{:x}", session.0)
-}
 
 /// Opens and resumes a session, sends each kind of request, and closes it. Fails with the name and
 /// the error of the first request that does not get its correct response within `timeout`.
@@ -68,15 +32,6 @@ pub async fn probe_requests(address: SocketAddr, timeout: Duration, login: &Logi
         return send_each_kind(address, timeout, login, 1).await;
     }
     result
-}
-
-/// Returns true if only a repetition with one request at a time can name the request that failed,
-/// because a closed connection also loses the responses to earlier ones.
-fn has_lost_connection(result: &ProbeResult) -> bool {
-    matches!(
-        result,
-        Err((_, ProbeError::Failed(SessionError::Broken(_))))
-    )
 }
 
 async fn send_each_kind(

@@ -15,7 +15,7 @@ use zkd_proto::record::proto::{
     SetWatches2,
 };
 
-use super::ProbeError;
+use super::error::ProbeError;
 use super::script::{
     CONTAINER, EPHEMERAL, RelativePath, SEQUENTIAL, ScriptRequest, USER, USER_ID, WITH_TTL,
 };

@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
-use zkd_proto::ids::{Xid, Zxid};
+use zkd_proto::ids::{SessionId, Xid, Zxid};
 use zkd_proto::jute::{Reader, Record};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::SetWatches;
@@ -15,9 +15,10 @@ use zklab_check::history::WatchEventType;
 use zklab_net::probe::login::Login;
 use zklab_net::probe::session::{Response, Session, SessionError, SessionEvent};
 
+use super::error::{ProbeError, ProbeResult, has_lost_connection};
+use super::features::ServerFeatures;
 use super::model::{SubtreeModel, compare, verify_failed_multi};
 use super::script::{RelativePath, SCRIPT, ScriptAction, ScriptRequest, ScriptStep};
-use super::{ProbeError, ProbeResult, ServerFeatures, has_lost_connection, probe_path};
 
 /// The state `SyncConnected`, which every watch event of a server has.
 const SYNC_CONNECTED: i32 = 3;
@@ -83,6 +84,11 @@ async fn run_script(
     client.session.send(OpCode::CloseSession, |_| ());
     client.session.flush().await;
     Ok(())
+}
+
+/// Returns the path of the top-level znode that a probe's session creates.
+fn probe_path(session: SessionId) -> String {
+    format!("/probe-{:x}", session.0)
 }
 
 fn steps_for(features: &ServerFeatures) -> Vec<ScriptStep> {
