@@ -107,7 +107,7 @@ mod tests {
         };
         let actions = "kill leader@A @B; stop @web; start @A,@B; restart @A rolling; pause @A; \
             resume @B; rm @A; partition @A @B; partition @A,@B n1; partition leader@A; \
-            isolate @A @web; cut @A:@B; one-way '@web>@A'; link @A:@B delay 1ms; link reset @A; \
+            isolate @A @web; cut @A:@B; one-way @web>@A; link @A:@B delay 1ms; link reset @A; \
             throttle @A 64kbit; hold ACK from @A to @B; disk @A full; clock @A freeze; \
             heal core @A,@B; expire app @web; route @A app @web; drop-response create /a app @web";
 

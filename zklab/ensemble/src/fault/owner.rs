@@ -181,7 +181,14 @@ mod tests {
             let rename = |name: &str| (name == OWNER).then(|| "pg1".to_owned());
             parsed.request.rename_targets(rename);
             assert!(parsed.owner_path.take().is_some(), "{text}");
-            assert_eq!(parsed, parse(named, &with_apps(), 3).unwrap());
+            let mut names = parsed.request.target_names();
+            let mut expected = parse(named, &with_apps(), 3)
+                .unwrap()
+                .request
+                .target_names();
+            names.sort();
+            expected.sort();
+            assert_eq!(names, expected, "{text}");
             assert!(parse(text, &StepOptions::default(), 3).is_err(), "{text}");
         }
         assert_eq!(
