@@ -50,7 +50,10 @@ const CRATES: [(&str, &str); 16] = [
          apptest runner",
     ),
     ("zklab/testing", "select"),
-    ("zklab", "supported analysis report cli command main"),
+    (
+        "zklab",
+        "supported output args context lab client report fault run test bench watch cli main",
+    ),
 ];
 
 /// Number of entries at the start of `CRATES` that do no I/O.

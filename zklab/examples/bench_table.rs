@@ -11,8 +11,8 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use zklab::report::bench::BenchReport;
-use zklab::report::bench::goals::{Goals, chart, table};
+use zklab::bench::report::BenchReport;
+use zklab::bench::report::goals::{Goals, chart, table};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 

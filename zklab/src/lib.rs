@@ -23,11 +23,18 @@ pub use {
     zklab_testing as testing,
 };
 
-mod analysis;
+mod args;
+#[doc(hidden)]
+pub mod bench;
 #[doc(hidden)]
 pub mod cli;
-#[doc(hidden)]
-pub mod command;
-#[doc(hidden)]
-pub mod report;
+mod client;
+mod context;
+mod fault;
+mod lab;
+mod output;
+mod report;
+mod run;
 mod supported;
+mod test;
+mod watch;

@@ -2,5 +2,5 @@
 
 fn main() -> std::process::ExitCode {
     zkd_runtime::use_builtin_name_services();
-    zklab::command::main()
+    zklab::cli::main()
 }

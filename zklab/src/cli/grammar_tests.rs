@@ -12,9 +12,9 @@ use zklab_ensemble::fault::partition::PARTITION_VERBS;
 use zklab_ensemble::fault::step::{self, StepOptions};
 use zklab_ensemble::fault::syntax::{fault_verbs, to_command};
 
-use super::command_with_grouped_help;
-use super::guide::{EXAMPLES, OPTION_EXAMPLES, OPTION_SYNONYMS};
+use super::help::command_with_grouped_help;
 use super::parse::{Invocation, ParseError, parse};
+use crate::args::guide::{EXAMPLES, OPTION_EXAMPLES, OPTION_SYNONYMS};
 
 /// Actions, each with options that can be combined freely. Capital letters stand for values.
 #[rustfmt::skip]

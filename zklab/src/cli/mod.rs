@@ -1,47 +1,36 @@
 //! Definition of the command line, without behavior. Each group of commands has its own file.
 
-pub mod bench;
-pub mod chaos;
-pub mod client;
-pub mod digest;
-mod exec;
-pub mod export;
-pub(crate) mod external;
+pub(crate) mod complete;
+mod dispatch;
 #[cfg(test)]
 mod grammar_tests;
-pub(crate) mod guide;
-mod help;
-mod kill_leader;
-pub(crate) mod kubernetes;
-pub mod lab;
-pub(crate) mod lab_options;
-pub mod observe;
+pub(crate) mod help;
+pub(crate) mod import;
 pub(crate) mod parse;
-pub mod pcap;
-pub mod relay;
-pub mod report;
-pub mod run;
-pub mod test;
-pub mod value;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 use zklab_ensemble::fault::command::FaultCommand;
 
-pub use self::chaos::{ChaosArgs, ReplayArgs, ScenarioCommand, ShrinkArgs};
-pub use self::client::{CliArgs, ClientCli, ClientCommand};
-pub use self::digest::DigestArgs;
-pub use self::exec::ExecArgs;
-pub use self::export::ExportCommand;
-pub use self::help::command_with_grouped_help;
-pub use self::kill_leader::KillLeaderArgs;
-pub use self::lab::{DownArgs, StatusArgs, UpArgs};
-pub use self::observe::{CheckArgs, EnvArgs, EventsArgs, LoadArgs, LogsArgs, WaitArgs};
-pub use self::pcap::PcapArgs;
-pub use self::report::{ReportArgs, WatchArgs};
-pub use self::run::RunArgs;
-pub use self::test::TestArgs;
-pub use self::value::duration;
+pub use self::dispatch::main;
+use self::help::command_with_grouped_help;
+use crate::bench::args::BenchArgs;
+use crate::client::args::CliArgs;
+use crate::client::args::load::LoadArgs;
+use crate::fault::kill_leader::args::KillLeaderArgs;
+use crate::fault::relay::args::RelayCommand;
+use crate::lab::args::digest::DigestArgs;
+use crate::lab::args::exec::ExecArgs;
+use crate::lab::args::observe::{EnvArgs, EventsArgs, LogsArgs, WaitArgs};
+use crate::lab::args::pcap::PcapArgs;
+use crate::lab::args::{DownArgs, StatusArgs, UpArgs};
+use crate::report::args::ReportArgs;
+use crate::run::args::RunArgs;
+use crate::run::args::chaos::{ChaosArgs, ReplayArgs, ScenarioCommand, ShrinkArgs};
+use crate::run::args::check::CheckArgs;
+use crate::run::args::export::ExportCommand;
+use crate::test::args::TestArgs;
+use crate::watch::args::WatchArgs;
 
 /// Run ZooKeeper ensembles on one host, inject faults and check consistency
 #[derive(Debug, Parser)]
@@ -146,7 +135,7 @@ pub enum Command {
     Fault(FaultCommand),
     /// The commands for client traffic.
     #[command(flatten)]
-    Relay(relay::RelayCommand),
+    Relay(RelayCommand),
     /// Capture packets for Wireshark or tcpdump
     Pcap(PcapArgs),
     /// Run a program that uses a node's links
@@ -158,7 +147,7 @@ pub enum Command {
     /// Run your own tests under faults: zklab test -- pytest
     Test(TestArgs),
     /// Benchmark a server, or compare two
-    Bench(bench::BenchArgs),
+    Bench(BenchArgs),
     /// Search for bugs in elections, synchronization and restarts
     Chaos(ChaosArgs),
     /// Repeat a recorded run
@@ -203,7 +192,7 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         command_with_grouped_help().debug_assert();
-        ClientCli::command().debug_assert();
+        crate::client::args::ClientCli::command().debug_assert();
     }
 
     #[test]

@@ -7,7 +7,9 @@ use clap::{Command, FromArgMatches};
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::syntax::{options_of, to_command};
 
-use super::{Cli, command_with_grouped_help, guide, help};
+use super::help::command_with_grouped_help;
+use super::{Cli, help};
+use crate::args::guide;
 
 /// Parsed command line.
 #[derive(Debug)]

@@ -9,8 +9,8 @@ use zklab_base::time_text::{format_offset, format_time_of_day};
 use zklab_scenario::artifacts::load_series::LoadSeries;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
-use super::Printer;
-use crate::analysis::witness;
+use super::analysis::witness;
+use crate::output::Printer;
 
 /// Number of rows up to which the terminal shows the whole timeline.
 const COMPLETE_ROWS_MAX: usize = 34;

@@ -1,272 +1,356 @@
-//! Output for users and scripts. Results go to stdout and progress to stderr; escape codes are used
-//! only on a terminal.
+//! `zklab report`: prints the account of a running lab or a run, and writes HTML, JUnit and Markdown
+//! reports.
 
 pub(crate) mod account;
-pub mod bench;
-mod markup;
-pub(crate) mod page;
-pub mod run;
+pub(crate) mod analysis;
+pub(crate) mod args;
+mod live;
+pub(crate) mod run;
 pub(crate) mod takeover;
-pub mod terminal;
 
-use std::ffi::OsString;
-use std::io::{self, IsTerminal, Write};
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
 
-use nix::libc;
-use serde::Serialize;
-use zklab_base::error::LabError;
-use zklab_ensemble::node::secrets::HIDDEN;
-use zklab_scenario::shell_join;
+use serde_json::json;
+use zklab_base::error::{ErrorContext as _, Exit, LabError};
 
-use self::terminal::color::Colorizer;
+use self::account::{FailureAccount, RowStyle};
+use self::args::ReportArgs;
+use self::run::{
+    CaseEntry, CaseListing, InconclusiveMapping, ListedCase, RunData, RunIndex, cause_of, compare,
+    comparison, comparison_markdown, find, junit, markdown_of_cases, page, table, write_index_as,
+};
+use crate::context::Context;
+use crate::output::{Printer, format_uptime};
+use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
-pub(crate) use crate::analysis::rule_text::capitalize;
+/// Default file name of a comparison report.
+const COMPARISON: &str = "comparison.html";
 
-/// Writer of results and messages in the format that the global options select.
-#[derive(Clone, Debug)]
-pub struct Printer {
-    /// Print JSON instead of text.
-    pub json: bool,
-    /// Print only errors.
-    pub quiet: bool,
-    /// Print more details, and log progress to stderr.
-    pub verbose: bool,
-    /// Show progress on stderr.
-    pub progress: bool,
-    /// Print the steps of a running case to stderr, also without a terminal.
-    pub(crate) logs_steps: bool,
-    /// Color setting for stdout.
-    pub paint: Colorizer,
-    /// Maximum line width in columns.
-    pub width: usize,
-    /// The arguments of the command that `zklab test` runs, if only the user can see them.
-    user_arguments: Option<String>,
+/// Number of a running lab's last events that its report draws, unless `--html` is given. That keeps
+/// the command quick in a lab that has run for long.
+const DRAWN_EVENTS_MAX: u64 = 2_000;
+
+pub(super) fn run(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {
+    if !args.compare.is_empty() {
+        return compare_runs(context, args);
+    }
+    if args.runs.is_empty() {
+        return report_running_lab(context, args);
+    }
+
+    let listing = CaseListing::read(&args.runs)?;
+    if args.md {
+        let runs = listing.cases.iter().map(ListedCase::read);
+        let runs = runs.collect::<Result<Vec<_>, _>>()?;
+        let mappings = listing.cases.iter().map(|case| case.mapping);
+        let cases = Vec::from_iter(runs.iter().zip(mappings));
+        print_markdown(context, &cases, &listing.notes);
+    } else {
+        for note in &listing.notes {
+            context.out.stderr_line(&format!("note: {note}"));
+        }
+    }
+
+    if let Some(name) = &args.junit {
+        write_junit(context, name, &listing)?;
+    }
+    if args.html.is_some() || (!args.md && args.junit.is_none()) {
+        write_pages(context, args, &listing)?;
+    }
+    Ok(Exit::Ok)
 }
 
-/// Line width if the terminal's is unknown, and also the minimum width.
-const WIDTH: usize = 80;
+fn print_markdown(context: &Context, cases: &[(&RunData, InconclusiveMapping)], notes: &[String]) {
+    let out = &context.out;
+    let style = cases
+        .first()
+        .map(|(first, _)| RowStyle::of_terminal(out, &first.run));
+    let text = markdown_of_cases(cases, notes, style.unwrap_or_default());
 
-/// The `errno` of the last failed write to stdout, or 0 if there was none.
-static WRITE_ERRNO: AtomicI32 = AtomicI32::new(0);
-
-/// Records a failed write to stdout. A closed pipe is not an error.
-fn record_write_error(result: io::Result<()>) {
-    if let Err(error) = result
-        && error.kind() != io::ErrorKind::BrokenPipe
-    {
-        WRITE_ERRNO.store(error.raw_os_error().unwrap_or(libc::EIO), Ordering::Relaxed);
-    }
+    let account = match cases {
+        [(only, _)] => only.run.account.as_ref(),
+        _ => None,
+    };
+    out.json(&json!({"v": 1, "cmd": "report", "markdown": text, "account": account}));
+    out.line(text.trim_end());
 }
 
-/// Checks that all output reached stdout, so that truncated output is not mistaken for success.
-///
-/// # Errors
-/// Fails with the error of the last failed write.
-pub(crate) fn check_written() -> Result<(), LabError> {
-    match WRITE_ERRNO.load(Ordering::Relaxed) {
-        0 => Ok(()),
-        number => Err(LabError::environment(format!(
-            "cannot write the output: {}",
-            io::Error::from_raw_os_error(number)
-        ))),
-    }
-}
-
-impl Printer {
-    /// Creates a printer from the global options. If `color` is `None`, color is used on a
-    /// terminal.
-    #[must_use]
-    pub fn new(
-        json: bool,
-        quiet: bool,
-        verbose: bool,
-        progress: bool,
-        color: Option<bool>,
-    ) -> Self {
-        let color = color
-            .unwrap_or_else(|| io::stdout().is_terminal() && terminal::color::is_color_allowed());
-        let can_draw = io::stderr().is_terminal() && !terminal::color::is_dumb();
-        let terminal = terminal_size::terminal_size_of(io::stdout());
-        let width = terminal.map_or(WIDTH, |(width, _)| usize::from(width.0));
-        Self {
-            json,
-            quiet,
-            verbose,
-            progress: progress && !json && !quiet && can_draw,
-            logs_steps: progress,
-            paint: Colorizer { on: color && !json },
-            width: width.max(WIDTH),
-            user_arguments: None,
-        }
-    }
-
-    /// Returns a printer for the results of this command of the user.
-    pub(crate) fn with_user_command(&self, words: &[OsString]) -> Self {
-        let is_shown = words.len() > 1 && io::stderr().is_terminal();
-        Self {
-            user_arguments: is_shown.then(|| shell_join(&words[1..])),
-            ..self.clone()
-        }
-    }
-
-    /// Returns a published command line, with the arguments of the user's command on a terminal.
-    pub(crate) fn complete_command(&self, command: &str) -> String {
-        match command
-            .strip_suffix(HIDDEN)
-            .zip(self.user_arguments.as_ref())
-        {
-            Some((start, arguments)) => format!("{start}{arguments}"),
-            None => command.to_owned(),
-        }
-    }
-
-    /// Wraps `text` to the line width, and indents continuation lines by `indent` spaces.
-    #[must_use]
-    pub fn wrap(&self, text: &str, indent: usize) -> String {
-        let indent = " ".repeat(indent);
-        let options = textwrap::Options::new(self.width)
-            .subsequent_indent(&indent)
-            .break_words(false)
-            .word_splitter(textwrap::WordSplitter::NoHyphenation);
-        textwrap::fill(text, options)
-    }
-
-    /// Prints a line to stdout, except in JSON or quiet mode.
-    pub fn line(&self, text: &str) {
-        if !self.json && !self.quiet {
-            // A closed pipe is ignored.
-            record_write_error(writeln!(io::stdout().lock(), "{text}"));
-        }
-    }
-
-    /// Like [`Self::line`], for a sentence. On a terminal, it is wrapped with this indentation; a
-    /// script gets one line.
-    pub(crate) fn sentence(&self, text: &str, indent: usize) {
-        if io::stdout().is_terminal() {
-            self.line(&self.wrap(text, indent));
+fn report_running_lab(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {
+    let out = &context.out;
+    let is_complete = args.html.is_some() || args.md;
+    let lab = live::collect(
+        context,
+        if is_complete {
+            u64::MAX
         } else {
-            self.line(text);
+            DRAWN_EVENTS_MAX
+        },
+    )?;
+    if args.md {
+        print_markdown(context, &[(&lab, InconclusiveMapping::Skipped)], &[]);
+    }
+    if args.html.is_some() || !args.md {
+        let paths = OutputPaths::of(args, true);
+        let dir = paths.dir.unwrap_or_default();
+        std::fs::create_dir_all(&dir).doing(|| format!("cannot create {}", dir.display()))?;
+        let default = dir.join(format!("lab-{}.html", context.lab));
+        let file = paths.single_report_file.unwrap_or(default);
+        run::write(&file, &page(&lab))?;
+        let (run, file) = (&lab.run, file.display().to_string());
+        out.json(&json!({
+            "v": 1, "cmd": "report", "lab": context.lab, "html": file, "account": run.account,
+            "timeline": account::timeline_json(run),
+        }));
+        if !args.md {
+            print_lab_account(out, run);
         }
+        out.line(&format!("timeline and elections → {file}"));
+    }
+    Ok(Exit::Ok)
+}
+
+fn print_lab_account(out: &Printer, run: &RunRecord) {
+    let Some(account) = &run.account else {
+        return;
+    };
+    let count = run.nodes + run.observers;
+    let uptime = format_uptime(run.ms as u64);
+    let title = format!("{}: {count} × {}, up {uptime}", run.name, run.server);
+    out.line(&out.wrap(&title, 2));
+    if account
+        .settings
+        .as_ref()
+        .is_some_and(|settings| !settings.is_empty())
+    {
+        account::print_settings(out, account);
     }
 
-    /// Like [`Self::line`], but in verbose mode only.
-    pub(crate) fn detail(&self, text: &str) {
-        if self.verbose {
-            self.line(text);
-        }
+    for line in [account.summary(), format!("now: {}", run.message)] {
+        out.line(&out.wrap(&line, 2));
     }
+    account::print_timeline(out, account, RowStyle::of_terminal(out, run));
+}
 
-    /// Writes bytes to stdout unchanged, except in quiet mode.
-    pub fn raw(&self, bytes: &[u8]) {
-        if !self.quiet {
-            record_write_error(io::stdout().lock().write_all(bytes));
-        }
-    }
+/// Writes the running lab's report, opened at the election of `epoch`.
+pub(super) fn write_lab_page(
+    context: &Context,
+    file: &Path,
+    epoch: Option<i64>,
+) -> Result<(), LabError> {
+    run::write(
+        file,
+        &run::page_at_epoch(&live::collect(context, u64::MAX)?, epoch),
+    )
+}
 
-    /// Prints `value` as one line of JSON, in JSON mode only.
-    pub fn json(&self, value: &impl Serialize) {
-        if self.json
-            && let Ok(text) = serde_json::to_string(value)
-        {
-            record_write_error(writeln!(io::stdout().lock(), "{text}"));
-        }
-    }
-
-    /// Prints a progress detail to stderr, in verbose mode only.
-    pub(crate) fn print_verbose(&self, text: &str) {
-        if self.verbose && !self.quiet {
-            let _ = writeln!(io::stderr().lock(), "{text}");
-        }
-    }
-
-    /// Prints a line to stderr, except in JSON or quiet mode. For use when stdout carries other
-    /// data.
-    pub(crate) fn stderr_line(&self, text: &str) {
-        if !self.json && !self.quiet {
-            let _ = writeln!(io::stderr().lock(), "{text}");
-        }
-    }
-
-    /// Prints a warning to stderr, also in JSON mode, so that it reaches the log of a CI job.
-    pub(crate) fn warn(&self, text: &str) {
-        if !self.quiet {
-            let _ = writeln!(io::stderr().lock(), "warning: {text}");
-        }
-    }
-
-    /// Returns the color setting for stderr.
-    #[must_use]
-    pub(crate) fn stderr_colorizer(&self) -> Colorizer {
-        Colorizer {
-            on: io::stderr().is_terminal() && self.paint.on,
-        }
-    }
-
-    /// Prints an error and its hint to stderr, and in JSON mode also to stdout.
-    pub fn error(&self, error: &LabError) {
-        let mut stderr = io::stderr().lock();
-        let paint = self.stderr_colorizer();
-        let mut cause = format!("{} {}", paint.red("error:"), error.cause);
-        if stderr.is_terminal() && !cause.contains('\n') {
-            cause = self.wrap(&cause, "error: ".len());
-        }
-        let _ = writeln!(stderr, "{cause}");
-        if let Some(hint) = &error.hint {
-            let _ = writeln!(stderr, "{}  {hint}", paint.bold("hint:"));
-        }
-        if self.json {
-            let value = serde_json::json!({
-                "v": 1,
-                "error": error.cause,
-                "hint": error.hint,
-                "exit": error.exit.code(),
-            });
-            let _ = writeln!(io::stdout().lock(), "{value}");
-        }
+/// Builds the entry of a run for the HTML index or the JUnit report.
+fn entry(case: &ListedCase, data: RunData, report: Option<&Path>) -> CaseEntry {
+    CaseEntry {
+        cause: case.dir.as_ref().and_then(|_| cause_of(&data)),
+        run: data.run,
+        report: report.map(|name| name.display().to_string()),
+        inconclusive_as: case.mapping,
     }
 }
 
-/// Formats a size as `812 B`, `14.1 kB` or `1.2 MB`.
-#[must_use]
-pub(crate) fn format_bytes(count: u64) -> String {
-    zklab_account::format_size(count)
-}
-
-/// Formats an uptime in milliseconds as `41s`, `2m04s` or `3h20m`.
-#[must_use]
-pub(crate) fn format_uptime(ms: u64) -> String {
-    let seconds = ms / 1000;
-    match seconds {
-        0..60 => format!("{seconds}s"),
-        60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        _ => format!("{}h{:02}m", seconds / 3600, seconds / 60 % 60),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn wrapped_lines_are_indented() {
-        let mut out = Printer::new(false, false, false, false, Some(true));
-        out.width = 20;
-        let text = format!("  n1  {} two-three four", out.paint.red("one"));
-        let folded = out.wrap(&text, 6);
-        assert_eq!(folded, "  n1  \u{1b}[31mone\u{1b}[0m two-three\n      four");
+fn write_junit(context: &Context, name: &Path, listing: &CaseListing) -> Result<(), LabError> {
+    let mut cases = Vec::new();
+    for case in &listing.cases {
+        let report = case.dir.as_ref().map(|dir| dir.join("report.html"));
+        let report = report.filter(|name| name.is_file());
+        cases.push(entry(case, case.read()?, report.as_deref()));
     }
 
-    #[test]
-    fn capitalizes_words_but_not_node_names() {
-        for (text, as_sentence) in [
-            ("client 3", "Client 3"),
-            ("a znode", "A znode"),
-            ("n3 ended", "n3 ended"),
-            ("/a is old", "/a is old"),
-            ("", ""),
-        ] {
-            assert_eq!(capitalize(text), as_sentence);
+    run::write(name, &junit(&cases, &listing.notes))?;
+    let name = name.display().to_string();
+    context
+        .out
+        .json(&json!({"v": 1, "cmd": "report", "junit": name, "cases": cases.len()}));
+    context.out.line(&format!("{} cases → {name}", cases.len()));
+    Ok(())
+}
+
+/// Output paths of the HTML reports.
+struct OutputPaths {
+    /// File for the report of a single run.
+    single_report_file: Option<PathBuf>,
+    /// Directory for all reports.
+    dir: Option<PathBuf>,
+    /// File for the index, if one is written.
+    index: Option<PathBuf>,
+}
+
+impl OutputPaths {
+    fn of(args: &ReportArgs, is_single: bool) -> Self {
+        let name = args.html.clone().flatten();
+        let is_dir =
+            |name: &PathBuf| name.is_dir() || name.as_os_str().as_encoded_bytes().ends_with(b"/");
+        let dir = name.clone().filter(is_dir);
+        let file = name.filter(|name| !is_dir(name));
+        let home = match args.runs.as_slice() {
+            [one] => Some(one.join("index.html")),
+            _ => None,
+        };
+        Self {
+            index: match &dir {
+                Some(dir) => Some(dir.join("index.html")),
+                None if is_single => None,
+                None => file.clone().or(home),
+            },
+            single_report_file: file.filter(|_| is_single),
+            dir,
         }
     }
+
+    /// Returns the path for the report of the run directory `run`, avoiding the names in `taken`.
+    fn unused_report_path(&self, run: &Path, taken: &mut HashSet<PathBuf>) -> PathBuf {
+        let Some(dir) = &self.dir else {
+            return self
+                .single_report_file
+                .clone()
+                .unwrap_or_else(|| run.join("report.html"));
+        };
+        let absolute = std::path::absolute(run).unwrap_or_else(|_| run.to_owned());
+        let name = absolute.file_name().unwrap_or_default().to_string_lossy();
+        // Runs from different invocations may have the same name.
+        let names = (1..).map(|number| match number {
+            1 => dir.join(format!("{name}.html")),
+            more => dir.join(format!("{name}.{more}.html")),
+        });
+        let mut free = names.filter(|name| taken.insert(name.clone()));
+        free.next().unwrap_or_default()
+    }
+}
+
+fn write_pages(
+    context: &Context,
+    args: &ReportArgs,
+    listing: &CaseListing,
+) -> Result<(), LabError> {
+    let kept_count = listing.cases.iter().flat_map(|case| &case.dir).count();
+    let paths = OutputPaths::of(args, kept_count == 1 && listing.cases.len() == 1);
+    if let Some(dir) = &paths.dir {
+        std::fs::create_dir_all(dir).doing(|| format!("cannot create {}", dir.display()))?;
+    }
+
+    let mut cases = Vec::new();
+    let mut taken = HashSet::new();
+    for case in &listing.cases {
+        let data = case.read()?;
+        let name = (case.dir.as_ref()).map(|dir| paths.unused_report_path(dir, &mut taken));
+        if let Some(name) = &name {
+            write_page(context, &data, name)?;
+            if kept_count == 1 {
+                print_run_account(&context.out, &data.run);
+            }
+        }
+        cases.push(entry(case, data, name.as_deref()));
+    }
+
+    let Some(name) = paths.index else {
+        return Ok(());
+    };
+    let count = cases.len();
+    let index = RunIndex {
+        cases,
+        interrupted: listing.is_interrupted,
+        notes: listing.notes.clone(),
+        ..RunIndex::default()
+    };
+    write_index_as(&name, &index)?;
+
+    let name = name.display().to_string();
+    context
+        .out
+        .json(&json!({"v": 1, "cmd": "report", "index": name, "cases": count}));
+    context.out.line(&format!("all {count} runs → {name}"));
+    Ok(())
+}
+
+fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), LabError> {
+    run::write(name, &page(folder))?;
+
+    let run = &folder.run;
+    let name = name.display().to_string();
+    context.out.json(&json!({
+        "v": 1, "cmd": "report", "run": folder.dir.display().to_string(), "verdict": run.verdict,
+        "rule": run.rule_name(), "message": run.message, "html": name, "account": run.account,
+            "timeline": account::timeline_json(run),
+    }));
+
+    let paint = context.out.paint;
+    let title = run.title();
+    let title = match run.verdict {
+        Verdict::Pass => paint.green(title),
+        Verdict::Bug | Verdict::Missed | Verdict::Failed | Verdict::Died => paint.red(title),
+        _ => paint.yellow(title),
+    };
+    let why = match run.verdict {
+        Verdict::Pass => String::new(),
+        _ => format!(": {}", run.message),
+    };
+    let line = format!("{title}  {}/{}{why}  → {name}", run.name, run.seed);
+    context.out.sentence(&line, 2);
+
+    for note in &folder.notes {
+        context
+            .out
+            .print_verbose(&format!("{}: {note}", folder.dir.display()));
+    }
+    Ok(())
+}
+
+fn print_run_account(out: &Printer, run: &RunRecord) {
+    let Some(account) = &run.account else {
+        return;
+    };
+    match FailureAccount::of(run) {
+        Some(failure) => out.line(&format!("{}\n", failure.terminal_lines(out, 0).join("\n"))),
+        None => account::print_settings(out, account),
+    }
+
+    out.line(&out.wrap(&account.summary(), 2));
+    if let Some(recovery) = &run.recovery {
+        out.line(&out.wrap(&recovery.describe_convergence(), 2));
+    }
+    account::print_timeline(out, account, RowStyle::of_terminal(out, run));
+}
+
+fn compare_runs(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {
+    let mut folders = Vec::new();
+    for path in &args.compare {
+        let dirs = find(path)?;
+        let [dir] = dirs.as_slice() else {
+            return Err(LabError::usage(format!(
+                "{} contains {} runs; each argument of --compare must be a single run",
+                path.display(),
+                dirs.len()
+            )));
+        };
+        folders.push(RunData::read(dir)?);
+    }
+
+    let html = args.html.clone();
+    let html = html.map(|name| name.unwrap_or_else(|| PathBuf::from(COMPARISON)));
+    if let Some(name) = &html {
+        run::write(name, &compare(&folders))?;
+    }
+
+    let (titles, rows) = comparison(&folders);
+    let cells = rows.into_iter().map(|row| (row.key, json!(row.cells)));
+    let cells: serde_json::Map<String, serde_json::Value> = cells.collect();
+    context
+        .out
+        .json(&json!({"v": 1, "cmd": "report", "runs": titles, "compared": cells, "html": html}));
+
+    if args.md {
+        context.out.line(comparison_markdown(&folders).trim_end());
+        return Ok(Exit::Ok);
+    }
+    context.out.line(&table(&folders));
+    if let Some(name) = &html {
+        context.out.line(&format!("→ {}", name.display()));
+    }
+    Ok(Exit::Ok)
 }

@@ -11,10 +11,10 @@ use zklab_scenario::spec::condition::WhenCondition;
 use zklab_scenario::{Plan, shell_path};
 
 use super::markdown::{cell, code};
-use crate::analysis::root_cause::RootCause;
-use crate::analysis::rule_text::capitalize;
-use crate::analysis::timeline::RunTimeline;
-use crate::analysis::witness;
+use crate::output::text::capitalize;
+use crate::report::analysis::root_cause::RootCause;
+use crate::report::analysis::timeline::RunTimeline;
+use crate::report::analysis::witness;
 
 /// Renders the report of a failed run of `plan`.
 pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {

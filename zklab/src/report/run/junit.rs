@@ -14,13 +14,13 @@ use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 use zklab_scenario::spec::matrix;
 
 use super::describe_attempts;
-use crate::analysis::witness;
+use crate::output::markup::Markup;
 use crate::report::account::FailureAccount;
-use crate::report::markup::Markup;
+use crate::report::analysis::witness;
 
 /// Entry of one run in the JUnit report or the HTML index.
 #[derive(Clone, Debug, Default)]
-pub struct CaseEntry {
+pub(crate) struct CaseEntry {
     /// Contents of `run.json`.
     pub run: RunRecord,
     /// Path of the run's HTML report, if it was kept.
@@ -33,7 +33,7 @@ pub struct CaseEntry {
 
 /// How an inconclusive case is reported.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum InconclusiveMapping {
+pub(crate) enum InconclusiveMapping {
     /// Report the case as skipped.
     #[default]
     Skipped,
@@ -231,7 +231,7 @@ fn host_stall_text(run: &RunRecord) -> String {
 /// are numbered, so names do not depend on the order in which parallel cases finish.
 /// Each case carries the command's `notes`, because CI systems show only the output of cases.
 #[must_use]
-pub fn junit(cases: &[CaseEntry], notes: &[String]) -> String {
+pub(crate) fn junit(cases: &[CaseEntry], notes: &[String]) -> String {
     let mut all: Vec<&CaseEntry> = cases.iter().collect();
     all.sort_by_key(|&case| (case.suite(), case.run.seed.0, &case.run.server_word));
 

@@ -5,18 +5,17 @@ use anstream::adapter::strip_str;
 use zklab_account::Account;
 use zklab_base::time_text::{format_ms, format_offset};
 use zklab_scenario::artifacts::read::RunData;
-use zklab_scenario::artifacts::record::ProgramResult;
-use zklab_scenario::artifacts::record::{RunRecord, Verdict};
+use zklab_scenario::artifacts::record::{ProgramResult, RunRecord, Verdict};
 use zklab_scenario::artifacts::recovery::Recovery;
 
 use super::html::{ComparisonRow, rows, titles};
 use super::{InconclusiveMapping, Totals, describe_attempts, describe_networks};
-use crate::analysis::owners::takeovers_of;
-use crate::analysis::root_cause::RootCause;
-use crate::analysis::timeline::RunTimeline;
-use crate::analysis::{rule_text, time_text, witness};
+use crate::output::text::capitalize;
 use crate::report::account::{AccountRow, FailureAccount, RowStyle, screen_rows};
-use crate::report::capitalize;
+use crate::report::analysis::owners::takeovers_of;
+use crate::report::analysis::root_cause::RootCause;
+use crate::report::analysis::timeline::RunTimeline;
+use crate::report::analysis::{rule_text, time_text, witness};
 use crate::report::takeover::describe_outcome;
 
 /// Escapes text so that Markdown shows it as it is, in a table cell, a list item or a paragraph.
@@ -65,14 +64,7 @@ fn longest_backtick_run(text: &str) -> usize {
 }
 
 /// Renders a table of the runs, followed by the details of each run that did not pass.
-#[must_use]
-pub fn markdown(runs: &[RunData]) -> String {
-    let cases = runs.iter().map(|data| (data, InconclusiveMapping::Skipped));
-    markdown_of_cases(&Vec::from_iter(cases), &[], RowStyle::default())
-}
-
-/// Like [`markdown`], with the notes of the commands that ran the cases, and with the account of a
-/// single run in this style.
+/// Adds the notes of the commands that ran the cases, and shows a single run's account in `style`.
 pub(crate) fn markdown_of_cases(
     cases: &[(&RunData, InconclusiveMapping)],
     notes: &[String],
@@ -304,14 +296,14 @@ fn last_output(program: &ProgramResult) -> String {
 
 /// Returns the titles of the runs and the rows of their comparison.
 #[must_use]
-pub fn comparison(runs: &[RunData]) -> (Vec<String>, Vec<ComparisonRow>) {
+pub(crate) fn comparison(runs: &[RunData]) -> (Vec<String>, Vec<ComparisonRow>) {
     let timelines: Vec<RunTimeline> = runs.iter().map(RunTimeline::of).collect();
     (titles(runs), rows(runs, &timelines))
 }
 
 /// Renders the comparison of several runs as a Markdown table.
 #[must_use]
-pub fn comparison_markdown(runs: &[RunData]) -> String {
+pub(crate) fn comparison_markdown(runs: &[RunData]) -> String {
     let (titles, rows) = comparison(runs);
     let titles: Vec<String> = titles.iter().map(|title| cell(title)).collect();
     let mut text = format!("| | {} |\n|---|", titles.join(" | "));

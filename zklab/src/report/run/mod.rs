@@ -20,22 +20,20 @@ use std::path::{Path, PathBuf};
 
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_scenario::apptest::sweep::SweepOutcome;
-pub use zklab_scenario::artifacts::load_series::{LoadSeries, TimeBucket, WriteGap};
-pub use zklab_scenario::artifacts::read::{RunData, find};
+pub(crate) use zklab_scenario::artifacts::load_series::LoadSeries;
+pub(crate) use zklab_scenario::artifacts::read::{RunData, find};
 use zklab_scenario::{RunRecord, Verdict};
 
 pub(crate) use self::bug_report::bug_report;
-pub(crate) use self::html::page_at_epoch;
-pub use self::html::{ComparisonRow, RunIndex, compare, page, write_index, write_index_as};
-pub use self::junit::{CaseEntry, InconclusiveMapping, junit};
+pub(crate) use self::html::{RunIndex, compare, page, page_at_epoch, write_index, write_index_as};
+pub(crate) use self::junit::{CaseEntry, InconclusiveMapping, junit};
 pub(crate) use self::listing::{CaseListing, LAST_LINK, ListedCase, SUMMARY_FILE};
-pub(crate) use self::markdown::markdown_of_cases;
-pub use self::markdown::{comparison, comparison_markdown, markdown};
-pub use self::table::table;
+pub(crate) use self::markdown::{comparison, comparison_markdown, markdown_of_cases};
+pub(crate) use self::table::table;
 pub(crate) use self::totals::{Totals, describe_attempts};
-use crate::analysis::root_cause::RootCause;
-pub use crate::analysis::timeline::{EpochStart, HostStall, LagSeries, RunTimeline};
-pub use crate::analysis::witness::WitnessEntry;
+use super::analysis::root_cause::RootCause;
+pub(crate) use super::analysis::timeline::RunTimeline;
+pub(crate) use super::analysis::witness::WitnessEntry;
 
 /// Writes `report.html` into a run directory and returns its path.
 ///
@@ -85,8 +83,12 @@ pub(crate) fn describe_networks<'a>(kinds: impl Iterator<Item = &'a str>) -> Opt
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn write(name: &Path, text: &str) -> Result<(), LabError> {
+pub(crate) fn write(name: &Path, text: &str) -> Result<(), LabError> {
     let context = || format!("cannot write {}", name.display());
     std::fs::create_dir_all(name.parent().unwrap_or(Path::new(""))).doing(context)?;
     std::fs::write(name, text).doing(context)
 }
+
+/// The ways to decide without a guess whether a command gave up.
+pub(crate) const EXACT_WAYS: &str = "for an exact verdict, add --verify COMMAND, exit with 75 and \
+    pass --allow-errors=75, pass --allow-errors=REGEX, or use the pytest or JUnit plugin";

@@ -15,7 +15,7 @@ const WIDTH_MIN: usize = 60;
 
 /// Formats the comparison of several runs to fit the terminal.
 #[must_use]
-pub fn table(runs: &[RunData]) -> String {
+pub(crate) fn table(runs: &[RunData]) -> String {
     let width = terminal::size().map_or(WIDTH, |(columns, _)| usize::from(columns));
     render(runs, width.max(WIDTH_MIN))
 }

@@ -11,7 +11,7 @@ use zklab_account::views::playback;
 use zklab_base::event::LabEventKind;
 
 use super::*;
-use crate::analysis::test_events::test_event;
+use crate::report::analysis::test_events::test_event;
 
 fn failing() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/report/failing")
@@ -411,7 +411,9 @@ fn comparison_aligns_first_faults() {
 
 #[test]
 fn markdown_names_rule_and_evidence() {
-    let text = markdown(&[RunData::read(&failing()).unwrap()]);
+    let run = RunData::read(&failing()).unwrap();
+    let style = crate::report::account::RowStyle::default();
+    let text = markdown_of_cases(&[(&run, InconclusiveMapping::Skipped)], &[], style);
     assert!(text.contains("| ❌ Server bug | isolate and pause | 8f21d1 | zkd 0.1.0 | 1.21 s |"));
     assert!(text.contains("**session-fifo** the session had seen"));
     assert!(text.contains("- `op 4635  client 4  at n1  get /load-0000000001/e/5"));

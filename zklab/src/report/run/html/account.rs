@@ -2,9 +2,9 @@
 
 use zklab_account::Account;
 
+use crate::output::markup::Markup;
+use crate::output::text::capitalize;
 use crate::report::account::{AccountRow, FailureAccount, RowStyle, all_rows};
-use crate::report::capitalize;
-use crate::report::markup::Markup;
 
 /// Number of rows up to which the whole account is shown without a click.
 const UNFOLDED_ROWS_MAX: usize = 60;

@@ -8,7 +8,7 @@
 
 use std::fmt::Display;
 
-use crate::report::markup::{Markup, format_coordinate};
+use crate::output::markup::{Markup, format_coordinate};
 
 /// Total width of the drawing.
 const WIDTH: f64 = 1120.0;

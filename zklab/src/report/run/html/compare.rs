@@ -8,17 +8,18 @@ use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use super::{end, timeline};
-use crate::analysis::timeline::RunTimeline;
-use crate::analysis::{rule_text, time_text};
-use crate::report::markup::Markup;
-use crate::report::page::{self, Table};
-use crate::report::terminal::history::format_count;
+use crate::output::markup::Markup;
+use crate::output::page;
+use crate::output::page::Table;
+use crate::output::text::format_count;
+use crate::report::analysis::timeline::RunTimeline;
+use crate::report::analysis::{rule_text, time_text};
 
 const VERDICT_ROW_KEY: &str = "verdict";
 
 /// One row of a comparison: a property and its value in each run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ComparisonRow {
+pub(crate) struct ComparisonRow {
     /// Stable key of the row, for scripts.
     pub key: String,
     /// Display name of the row.
@@ -235,7 +236,7 @@ fn quantile(times: Vec<u64>, percent: usize) -> String {
 
 /// Renders the HTML comparison of several runs.
 #[must_use]
-pub fn compare(runs: &[RunData]) -> String {
+pub(crate) fn compare(runs: &[RunData]) -> String {
     let timelines: Vec<RunTimeline> = runs.iter().map(RunTimeline::of).collect();
     let titles = titles(runs);
     let mut page = Markup::default();

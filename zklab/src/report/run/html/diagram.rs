@@ -13,8 +13,8 @@ use zklab_base::time_text::{format_duration, format_exact_offset};
 
 use super::election_summary;
 use super::player::{self, ElectionFocus};
-use crate::analysis::timeline::RunTimeline;
-use crate::report::markup::{Markup, format_coordinate};
+use crate::output::markup::{Markup, format_coordinate};
+use crate::report::analysis::timeline::RunTimeline;
 
 /// Maximum number of rows drawn for one election.
 const ROWS_MAX: usize = 160;

@@ -4,9 +4,9 @@
 use zkd_proto::event::SyncMode;
 use zklab_base::event::election::{CatchUp, ElectionRecord};
 
-use crate::report::capitalize;
-use crate::report::markup::Markup;
-use crate::report::page::Table;
+use crate::output::markup::Markup;
+use crate::output::page::Table;
+use crate::output::text::capitalize;
 
 /// Width of the leader's log, and the range of the width of a part that differs, in percent.
 const LEADER_WIDTH: f64 = 70.0;

@@ -11,11 +11,11 @@ use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 use super::super::junit::CaseEntry;
 use super::super::{Totals, describe_attempts, describe_networks};
-use crate::analysis::{rule_text, time_text};
-use crate::report::capitalize;
-use crate::report::markup::Markup;
-use crate::report::page::{self, Table};
-use crate::report::terminal::history::format_count;
+use crate::output::markup::Markup;
+use crate::output::page;
+use crate::output::page::Table;
+use crate::output::text::{capitalize, format_count};
+use crate::report::analysis::{rule_text, time_text};
 
 /// Maximum number of passed cases that are shown without expanding the section.
 const PASSED_SHOWN_EXPANDED_MAX: usize = 40;
@@ -29,7 +29,7 @@ const RESERVED_IN_URL: &AsciiSet = &NON_ALPHANUMERIC
 
 /// Contents of the index of several runs.
 #[derive(Clone, Debug, Default)]
-pub struct RunIndex {
+pub(crate) struct RunIndex {
     /// The runs, in the order in which they finished.
     pub cases: Vec<CaseEntry>,
     /// Title and path of each comparison report.
@@ -47,7 +47,7 @@ pub struct RunIndex {
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn write_index(dir: &Path, index: &RunIndex) -> Result<PathBuf, LabError> {
+pub(crate) fn write_index(dir: &Path, index: &RunIndex) -> Result<PathBuf, LabError> {
     let name = dir.join("index.html");
     write_index_as(&name, index)?;
     Ok(name)
@@ -57,7 +57,7 @@ pub fn write_index(dir: &Path, index: &RunIndex) -> Result<PathBuf, LabError> {
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn write_index_as(name: &Path, index: &RunIndex) -> Result<(), LabError> {
+pub(crate) fn write_index_as(name: &Path, index: &RunIndex) -> Result<(), LabError> {
     let dir = name.parent().unwrap_or(Path::new(""));
     super::super::write(name, &index.page(dir))
 }

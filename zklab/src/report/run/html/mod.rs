@@ -22,26 +22,25 @@ mod verdict;
 mod violations;
 
 use zklab_scenario::artifacts::read::RunData;
-use zklab_scenario::artifacts::record::CheckResult;
-use zklab_scenario::artifacts::record::RunRecord;
+use zklab_scenario::artifacts::record::{CheckResult, RunRecord};
 
-pub use self::compare::{ComparisonRow, compare};
+pub(crate) use self::compare::{ComparisonRow, compare};
 pub(super) use self::compare::{rows, titles};
-pub use self::index::{RunIndex, write_index, write_index_as};
+pub(crate) use self::index::{RunIndex, write_index, write_index_as};
 use self::player::ElectionFocus;
-use crate::analysis::owners::OwnerHistory;
-use crate::analysis::root_cause::RootCause;
-use crate::analysis::timeline::RunTimeline;
-use crate::analysis::witness;
-use crate::report::markup::Markup;
-use crate::report::page;
+use crate::output::markup::Markup;
+use crate::output::page;
+use crate::report::analysis::owners::OwnerHistory;
+use crate::report::analysis::root_cause::RootCause;
+use crate::report::analysis::timeline::RunTimeline;
+use crate::report::analysis::witness;
 
 /// Script for zooming the timeline. The page is complete without it.
 const SCRIPT: &str = include_str!("script.js");
 
 /// Renders the HTML report of one run.
 #[must_use]
-pub fn page(run_dir: &RunData) -> String {
+pub(crate) fn page(run_dir: &RunData) -> String {
     page_at_epoch(run_dir, None)
 }
 

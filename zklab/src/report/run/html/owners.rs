@@ -5,10 +5,10 @@ use zklab_base::time_text::{format_duration, format_exact_offset, format_ms};
 use zklab_net::traffic::count_noun;
 
 use super::canvas::{Canvas, bar};
-use crate::analysis::owners::OwnerHistory;
-use crate::analysis::timeline::RunTimeline;
-use crate::report::markup::Markup;
-use crate::report::page::Table;
+use crate::output::markup::Markup;
+use crate::output::page::Table;
+use crate::report::analysis::owners::OwnerHistory;
+use crate::report::analysis::timeline::RunTimeline;
 use crate::report::takeover::describe_outcome;
 
 /// Maximum number of paths in the timeline, and in the tables.

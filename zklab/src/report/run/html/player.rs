@@ -4,7 +4,7 @@ use zklab_account::views::elections::Election;
 use zklab_account::views::playback::Playback;
 use zklab_base::event::election::ElectionRecord;
 
-use crate::report::markup::Markup;
+use crate::output::markup::Markup;
 
 /// The player's style sheet.
 pub(super) const STYLE: &str = include_str!("player.css");

@@ -7,9 +7,9 @@ use zklab_scenario::artifacts::load_series::{TimeBucket, WriteGap};
 use zklab_scenario::artifacts::read::RunData;
 
 use super::canvas::{AXIS_START_X, AXIS_WIDTH, Canvas, bar, text_width, tick};
-use crate::analysis::timeline::{HostStall, LagSeries, RunTimeline};
-use crate::report::markup::format_coordinate;
-use crate::report::terminal::history::format_count;
+use crate::output::markup::format_coordinate;
+use crate::output::text::format_count;
+use crate::report::analysis::timeline::{HostStall, LagSeries, RunTimeline};
 
 /// Minimum duration of one column.
 const COLUMN_MIN_US: u64 = 10_000;

@@ -1,11 +1,11 @@
 //! Renders the root-cause analysis: the findings, one table row per server, and the sequence of
 //! events.
 
-use crate::analysis::root_cause::{
+use crate::output::markup::Markup;
+use crate::output::page::Table;
+use crate::report::analysis::root_cause::{
     NarrativeStep, RootCause, SuspectWrite, TxnPresence, WriteHistoryOnServer,
 };
-use crate::report::markup::Markup;
-use crate::report::page::Table;
 use zklab_base::time_text::format_exact_offset;
 
 /// Maximum number of lines of one kind in a server's row.
@@ -20,11 +20,7 @@ pub(super) fn findings(page: &mut Markup, analysis: &RootCause) {
     page.open("ul", &[("class", &"findings")]);
     for (cause, signature) in analysis.causes() {
         let Some(signature) = signature else {
-            page.element(
-                "li",
-                &[],
-                crate::analysis::rule_text::capitalize(&cause) + ".",
-            );
+            page.element("li", &[], crate::output::text::capitalize(&cause) + ".");
             continue;
         };
         page.open("li", &[("class", &"wrong")]);

@@ -6,9 +6,9 @@ use zklab_base::time_text::format_ms;
 use zklab_net::traffic::count_noun;
 use zklab_scenario::apptest::sweep::{FailedRun, SweepOutcome};
 
-use crate::report::markup::Markup;
-use crate::report::page;
-use crate::report::terminal::sweep::EXACT_WAYS;
+use crate::output::markup::Markup;
+use crate::output::page;
+use crate::report::run::EXACT_WAYS;
 
 /// The manual's page on known bugs and their fixes.
 const MANUAL_PAGE: &str = "docs/lab/application-bugs.md";

@@ -2,13 +2,12 @@
 
 use zklab_base::time_text::{format_exact_offset, format_ms};
 use zklab_scenario::artifacts::read::RunData;
-use zklab_scenario::artifacts::record::CheckStatus;
-use zklab_scenario::artifacts::record::Verdict;
+use zklab_scenario::artifacts::record::{CheckStatus, Verdict};
 
-use crate::analysis::{rule_text, time_text};
-use crate::report::markup::Markup;
-use crate::report::page::Table;
-use crate::report::terminal::history::format_count;
+use crate::output::markup::Markup;
+use crate::output::page::Table;
+use crate::output::text::format_count;
+use crate::report::analysis::{rule_text, time_text};
 
 /// Writes a section with a heading.
 fn section(page: &mut Markup, id: &str, title: &str, fill: impl FnOnce(&mut Markup)) {

@@ -4,19 +4,17 @@ use zklab_base::event::{LabEvent, LabEventKind, sync_mode_name};
 use zklab_base::time_text::{format_duration, format_exact_offset, format_ms};
 use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::read::RunData;
-use zklab_scenario::artifacts::record::CheckStatus;
-use zklab_scenario::artifacts::record::{RunRecord, Verdict};
+use zklab_scenario::artifacts::record::{CheckStatus, RunRecord, Verdict};
 
 use super::{account, root_cause, violations};
-use crate::analysis::root_cause::RootCause;
-use crate::analysis::timeline::RunTimeline;
-use crate::analysis::witness::WitnessEntry;
-use crate::analysis::{rule_text, time_text};
+use crate::output::markup::Markup;
+use crate::output::page::Table;
+use crate::output::text::{capitalize, format_count};
 use crate::report::account::FailureAccount;
-use crate::report::capitalize;
-use crate::report::markup::Markup;
-use crate::report::page::Table;
-use crate::report::terminal::history::format_count;
+use crate::report::analysis::root_cause::RootCause;
+use crate::report::analysis::timeline::RunTimeline;
+use crate::report::analysis::witness::WitnessEntry;
+use crate::report::analysis::{rule_text, time_text};
 
 /// How long before the first witness operation events are listed as possible causes.
 const LOOKBACK_US: u64 = 1_500_000;

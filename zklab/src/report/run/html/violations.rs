@@ -6,11 +6,11 @@ use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::Verdict;
 
 use super::verdict;
-use crate::analysis::root_cause::{self, RootCause};
-use crate::analysis::rule_text;
-use crate::analysis::witness::WitnessEntry;
-use crate::report::capitalize;
-use crate::report::markup::Markup;
+use crate::output::markup::Markup;
+use crate::output::text::capitalize;
+use crate::report::analysis::root_cause::RootCause;
+use crate::report::analysis::witness::WitnessEntry;
+use crate::report::analysis::{root_cause, rule_text};
 
 /// Writes all failed checks except the first.
 pub(super) fn further_violations(page: &mut Markup, run_dir: &RunData, analysis: &RootCause) {

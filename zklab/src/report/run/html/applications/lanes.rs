@@ -10,7 +10,7 @@ use zklab_net::traffic::sessions::{SessionHistory, completes_handshake, is_expir
 use zklab_net::traffic::{is_application_request, is_write, op};
 
 use super::{RecordedApplications, title};
-use crate::report::markup::{Markup, format_coordinate};
+use crate::output::markup::{Markup, format_coordinate};
 
 /// Width of the drawing, and of its column of names.
 const WIDTH: f64 = 1120.0;

@@ -19,8 +19,8 @@ use zklab_net::traffic::summary::TrafficSummary;
 use zklab_scenario::artifacts::output::{self, OutputLine};
 use zklab_scenario::artifacts::read::RunData;
 
-use crate::report::capitalize;
-use crate::report::markup::Markup;
+use crate::output::markup::Markup;
+use crate::output::text::capitalize;
 
 /// Number of output lines shown for each application.
 const OUTPUT_LINES_MAX: usize = 200;

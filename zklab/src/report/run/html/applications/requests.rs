@@ -7,8 +7,8 @@ use zklab_net::traffic::op;
 use zklab_net::traffic::sessions::completes_handshake;
 
 use super::{RecordedApplications, title};
-use crate::report::markup::Markup;
-use crate::report::page::Table;
+use crate::output::markup::Markup;
+use crate::output::page::Table;
 
 /// Number of faults that get a table. The last ones are closest to a failure.
 const INCIDENTS_MAX: usize = 12;

@@ -6,7 +6,7 @@ use zklab_base::time_text::format_exact_offset;
 
 use super::super::canvas::{Canvas, TimeScale, bar, text_width};
 use super::lanes;
-use crate::analysis::timeline::RunTimeline;
+use crate::report::analysis::timeline::RunTimeline;
 
 const ROW_SPACING: f64 = 18.0;
 const HEIGHT: f64 = 14.0;
@@ -129,7 +129,7 @@ fn listed(prefix: &str, names: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::analysis::test_events::test_fault_span;
+    use crate::report::analysis::test_events::test_fault_span;
 
     #[test]
     fn wide_label_reserves_space_after_its_bar() {

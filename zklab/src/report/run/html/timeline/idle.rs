@@ -5,7 +5,7 @@ use zklab_base::time_text::format_exact_offset;
 use zklab_scenario::artifacts::read::RunData;
 
 use super::super::canvas::{Canvas, IDLE_DRAWN_US, bar};
-use crate::analysis::timeline::RunTimeline;
+use crate::report::analysis::timeline::RunTimeline;
 
 const SECOND_US: u64 = 1_000_000;
 /// Minimum time that stays to scale before and after each activity.

@@ -6,7 +6,7 @@ use zklab_account::views::lanes::{NodeDisplayState, TimelineLane};
 use zklab_base::time_text::{format_duration, format_exact_offset};
 
 use super::super::canvas::{Canvas, bar};
-use crate::analysis::timeline::{HostStall, RunTimeline};
+use crate::report::analysis::timeline::{HostStall, RunTimeline};
 
 /// Height of a lane, and distance from one lane to the next.
 pub(super) const HEIGHT: f64 = 24.0;

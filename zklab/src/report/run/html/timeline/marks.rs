@@ -5,8 +5,8 @@ use zklab_account::views::elections::{Election, ElectionOutcome};
 use zklab_base::time_text::format_exact_offset;
 
 use super::super::canvas::{Canvas, bar};
-use crate::analysis::witness::WitnessEntry;
-use crate::report::markup::format_coordinate;
+use crate::output::markup::format_coordinate;
+use crate::report::analysis::witness::WitnessEntry;
 
 /// Draws a line across all lanes for each election that produced a leader.
 pub(super) fn elections(canvas: &mut Canvas, elections: &[Election], (top, y): (f64, f64)) {

@@ -15,10 +15,10 @@ use self::faults::FaultRows;
 use super::canvas::{Canvas, IDLE_DRAWN_US, TimeScale};
 use super::owners;
 use super::plots::Plots;
-use crate::analysis::owners::OwnerHistory;
-use crate::analysis::timeline::RunTimeline;
-use crate::analysis::witness::WitnessEntry;
-use crate::report::markup::Markup;
+use crate::output::markup::Markup;
+use crate::report::analysis::owners::OwnerHistory;
+use crate::report::analysis::timeline::RunTimeline;
+use crate::report::analysis::witness::WitnessEntry;
 
 /// Y coordinate below the labels of the time axis.
 const TOP: f64 = 28.0;
