@@ -11,5 +11,3 @@ pub mod node;
 pub mod observe;
 pub mod supervisor;
 pub mod syscall;
-
-pub use zklab_account as account;

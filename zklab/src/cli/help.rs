@@ -140,7 +140,7 @@ fn short_template(root: &Command) -> String {
 
 /// Returns the command-line definition with the grouped help template.
 #[must_use]
-pub(super) fn command_with_grouped_help() -> Command {
+pub(crate) fn command_with_grouped_help() -> Command {
     let command = Cli::command();
     let template = template(&command);
     command.help_template(template)

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use zklab_account::{Account, describe_catch_ups};
 use zklab_base::error::{Exit, LabError};
-use zklab_ensemble::account::{Account, describe_catch_ups};
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 
 use crate::context::Context;

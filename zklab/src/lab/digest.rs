@@ -7,6 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
+use zklab_account::join_names;
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_base::event::HexZxid;
 use zklab_base::id::NodeId;
@@ -15,7 +16,6 @@ use zklab_check::trees::TreeCopy;
 use zklab_ensemble::cluster::catch_up::CatchUpReport;
 use zklab_ensemble::cluster::status::{NodeState, NodeStatus, Status};
 use zklab_ensemble::observe::tree_readers::TreeReaders;
-use zklab_ensemble::observe::waterfall::join_names;
 use zklab_ensemble::supervisor::protocol::Request;
 use zklab_net::probe::login::Login;
 

@@ -37,7 +37,7 @@ pub(crate) fn run(context: &Context, args: &ExecArgs) -> Result<Exit, LabError> 
         error
     };
 
-    let request = Request::Door {
+    let request = Request::EndpointAccess {
         node: expand_numbers(&args.node),
     };
     let access: EndpointAccess = context.request_supervisor(&request).map_err(explain)?;

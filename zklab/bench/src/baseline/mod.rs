@@ -86,13 +86,13 @@ impl RelayMode {
     /// supports.
     #[must_use]
     pub fn applicable_modes(work: Workload, dir: &Path) -> Vec<Self> {
-        let ways = match work {
+        let strategies = match work {
             Workload::Read | Workload::Children => &RELAY_MODES[..2],
             _ => &RELAY_MODES,
         };
         let has_direct = log::create_unlinked(dir, DurabilityMode::Direct).is_ok();
         let is_allowed = |way: &Self| has_direct || way.durable != DurabilityMode::Direct;
-        ways.iter().copied().filter(is_allowed).collect()
+        strategies.iter().copied().filter(is_allowed).collect()
     }
 }
 

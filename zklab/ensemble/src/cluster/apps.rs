@@ -18,13 +18,15 @@ use tokio::process::Child;
 use zklab_base::clock::now_us;
 use zklab_base::error::LabError;
 use zklab_base::event::{EventSource, FaultKind, LabEventKind};
+use zklab_base::exit_reason::ExitReason;
 use zklab_base::id::NodeId;
 
 use super::select::{HOST_CLIENTS_SELECTOR, is_node_selector};
 use super::status::AppStatus;
 use super::target::{Target, network_slot};
 use super::{Ensemble, ProcessExit};
-use crate::node::process::{self, ExitReason, ProcessHandle};
+use crate::node::process;
+use crate::node::process::ProcessHandle;
 use crate::node::tls::{self, ClientFiles};
 
 /// Interval at which the applications' new ports are made reachable from the host.
@@ -215,7 +217,11 @@ impl Ensemble {
 
     /// Returns the environment variables for a program of the user that runs in this network slot.
     pub(crate) fn program_variables(self: &Arc<Self>, slot: usize) -> Vec<(String, String)> {
-        let address = |slot| self.net.guest(slot).map(|address| address.to_string());
+        let address = |slot| {
+            self.net
+                .endpoint_address(slot)
+                .map(|address| address.to_string())
+        };
         let (_, own_address) = address_variable("", address(slot));
         let own = [
             ("ZK_HOSTS", self.addresses_for_programs(true).join(",")),
@@ -406,7 +412,10 @@ impl Ensemble {
         AppStatus {
             name: name.clone(),
             state: state.to_owned(),
-            addr: self.net.guest(app.place).map(|address| address.to_string()),
+            addr: self
+                .net
+                .endpoint_address(app.place)
+                .map(|address| address.to_string()),
             up_ms: view
                 .process
                 .map(|process| now_us().saturating_sub(process.started_us) / 1000),

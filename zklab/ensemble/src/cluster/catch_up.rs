@@ -176,7 +176,7 @@ fn is_following(state: &EnsembleState, node: NodeId) -> bool {
 fn request_zxids(lab: &Ensemble, nodes: &[NodeId]) -> JoinSet<(NodeId, Option<Option<HexZxid>>)> {
     let mut requests = JoinSet::new();
     for &node in nodes {
-        let Ok(dial) = lab.net.way(node) else {
+        let Ok(dial) = lab.net.direct_socket(node) else {
             continue;
         };
         requests.spawn(async move {

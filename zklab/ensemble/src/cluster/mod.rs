@@ -42,6 +42,7 @@ use zklab_account::sources::shows_present_state;
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEventKind, Role};
+use zklab_base::exit_reason::ExitReason;
 use zklab_base::id::NodeId;
 use zklab_net::links::Network;
 use zklab_net::probe::feed::FeedReader;
@@ -58,8 +59,8 @@ use self::target::Target;
 use crate::clock_skew::{self, Skew, TimedWaitHandler};
 use crate::disk::older_copies::OlderCopies;
 use crate::disk::{InterceptMode, NodeDisk};
-use crate::node::process::{self, ExitReason, ProcessHandle};
-use crate::node::{EffectiveConfig, NodeSpec, ServerKind, Settings, VotingRole, config};
+use crate::node::process::ProcessHandle;
+use crate::node::{EffectiveConfig, NodeSpec, ServerKind, Settings, VotingRole, config, process};
 
 /// Grace period for the processes of a start script to exit after the script itself has exited.
 const DESCENDANT_EXIT_TIMEOUT: Duration = Duration::from_secs(8);

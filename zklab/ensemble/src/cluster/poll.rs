@@ -136,7 +136,8 @@ impl Ensemble {
 
     /// Returns the state that a server reports. Without a response, the state is unknown.
     async fn poll(&self, id: NodeId) -> Option<ProbeResult> {
-        let response = four_letter::send(self.net.way(id).ok()?, "srvr", POLL_TIMEOUT).await;
+        let response =
+            four_letter::send(self.net.direct_socket(id).ok()?, "srvr", POLL_TIMEOUT).await;
         let response = response.ok().filter(|text| !text.is_empty())?;
         Some(self.interpret_probe(id, four_letter::parse_status("", &response)))
     }

@@ -39,7 +39,7 @@ impl RelayHost for RelayHostAdapter {
         let lab = self.0.upgrade().filter(|lab| lab.has_node(node));
         let lab = lab.ok_or(io::ErrorKind::HostUnreachable)?;
         if is_inside || lab.has_transparent_relay() {
-            return lab.net.way(node);
+            return lab.net.direct_socket(node);
         }
         Ok(UnconnectedSocket {
             socket: TcpSocket::new_v4()?,
@@ -77,7 +77,11 @@ impl RelayHost for RelayHostAdapter {
     fn app_at(&self, address: IpAddr) -> Option<String> {
         let lab = self.0.upgrade()?;
         let mut slots = lab.apps.iter().map(|app| app.place);
-        self.app_name(slots.find(|slot| lab.net.guest(*slot).is_some_and(|own| own == address))?)
+        self.app_name(slots.find(|slot| {
+            lab.net
+                .endpoint_address(*slot)
+                .is_some_and(|own| own == address)
+        })?)
     }
 
     fn app_of_connection(&self, node: NodeId, source: SocketAddr) -> Option<String> {
@@ -118,7 +122,7 @@ impl Ensemble {
         let app = self
             .apps
             .iter()
-            .find(|app| match self.net.guest(app.place) {
+            .find(|app| match self.net.endpoint_address(app.place) {
                 Some(address) => source.ip() == address,
                 None => *holder == Some(app.place),
             });
@@ -142,7 +146,7 @@ impl Ensemble {
         if !self.has_transparent_relay() {
             return TcpStream::connect(self.net.client(node)).await;
         }
-        let dial = self.net.way(node)?;
+        let dial = self.net.direct_socket(node)?;
         dial.socket.connect(dial.to).await
     }
 

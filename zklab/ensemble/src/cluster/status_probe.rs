@@ -27,9 +27,10 @@ pub(crate) async fn probe_all_nodes(lab: &Ensemble) -> Status {
     let mut probes = JoinSet::new();
     let faults = lab.active_faults();
     for (index, (id, view)) in lab.reported_states().into_iter().enumerate() {
-        let dials = [lab.net.way(id), lab.net.way(id)];
+        let dials = [lab.net.direct_socket(id), lab.net.direct_socket(id)];
         // Only zkd reports its version in the event feed.
-        let reason_dial = (!view.serving && view.version.is_some()).then(|| lab.net.way(id));
+        let reason_dial =
+            (!view.serving && view.version.is_some()).then(|| lab.net.direct_socket(id));
         let timeout = if view.serving && !faults.iter().any(|fault| involves(fault, id)) {
             HEALTHY_PROBE_TIMEOUT
         } else {

@@ -183,6 +183,7 @@ pub struct StopRequest {
     pub for_ms: Option<u64>,
     /// Wait until the nodes have restarted and are serving
     #[arg(long, requires = "for_ms")]
+    #[serde(default)]
     pub wait: bool,
 }
 
@@ -245,6 +246,7 @@ pub struct PauseRequest {
     pub for_ms: Option<u64>,
     /// Wait until the nodes have resumed and are serving
     #[arg(long, requires = "for_ms")]
+    #[serde(default)]
     pub wait: bool,
 }
 

@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use zkd_proto::error::ErrorCode;
 use zkd_proto::record::data::Stat;
+use zklab_account::length_us;
+use zklab_account::write_pause::WriteWaits;
 use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome, STOPPED_LINE};
 
 use super::handle::LoadHandle;
-use crate::account::length_us;
-use crate::account::write_pause::WriteWaits;
 
 /// Statistics of the recorded operations.
 #[derive(Debug, Default)]

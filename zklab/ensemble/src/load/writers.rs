@@ -19,6 +19,8 @@ use zkd_proto::client::SessionState;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::Zxid;
 use zkd_proto::log;
+use zklab_account::length_us;
+use zklab_account::write_pause::WriteWaits;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::LabError;
 use zklab_base::event::{HexZxid, Role};
@@ -26,8 +28,6 @@ use zklab_base::id::NodeId;
 use zklab_net::probe::login::is_lockout;
 use zklab_net::probe::session::{Response, Session, SessionError};
 
-use crate::account::length_us;
-use crate::account::write_pause::WriteWaits;
 use crate::cluster::Ensemble;
 use crate::load::probe_writer::ProbeWriter;
 use crate::node::credentials::lockout_error;

@@ -4,6 +4,9 @@ use zkd_config::FLAG_VARIABLES;
 
 use super::public_keys::{is_public_jvm_option, is_public_setting};
 
+/// Apache ZooKeeper's environment variable for the server's JVM options.
+pub const SERVER_JVMFLAGS: &str = "SERVER_JVMFLAGS";
+
 /// Starts of the flags whose value follows `=`.
 const ASSIGNING_FLAGS: [&str; 3] = ["-D", "-XX:", "--add-"];
 /// Starts of the flags whose value follows `:` or `=`, if they have one.

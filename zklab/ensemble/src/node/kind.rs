@@ -19,8 +19,6 @@ pub enum ServerKind {
     Apache(String),
 }
 
-/// Apache ZooKeeper's environment variable for the server's JVM options.
-pub const SERVER_JVMFLAGS: &str = "SERVER_JVMFLAGS";
 /// Default JVM options, chosen for fast startup and low memory use.
 const LAB_JVMFLAGS: &str = "-Xmx256m -XX:TieredStopAtLevel=1";
 /// Options that give the server log timestamps. The user's options can override them.

@@ -15,6 +15,7 @@ pub mod process;
 mod public_keys;
 pub mod secrets;
 mod setting_changes;
+mod setting_checks;
 pub mod setting_values;
 pub mod settings;
 pub mod tls;
@@ -26,7 +27,8 @@ use zklab_base::id::NodeId;
 pub use zklab_base::id::VotingRole;
 
 pub use self::effective_config::EffectiveConfig;
-pub use self::kind::{SERVER_JVMFLAGS, ServerKind};
+pub use self::jvm_flag::SERVER_JVMFLAGS;
+pub use self::kind::ServerKind;
 pub use self::named_server::NamedServer;
 pub use self::omitted_settings::OmittedSettings;
 pub use self::setting_changes::SettingChanges;

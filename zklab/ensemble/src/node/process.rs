@@ -18,7 +18,6 @@ use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, LabError};
-pub use zklab_base::exit_reason::ExitReason;
 use zklab_base::process_stat::{self, stat_of};
 use zklab_base::rlimit;
 use zklab_net::links::Network;

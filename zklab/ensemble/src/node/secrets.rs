@@ -127,6 +127,28 @@ pub fn conceal_arguments(arguments: &[OsString]) -> Vec<OsString> {
 }
 
 impl Settings {
+    /// Lists what differs from the defaults, for reports. CI jobs publish those, so the list has
+    /// only the values that are known to hold no secret.
+    #[must_use]
+    pub fn describe_changes(&self, tick_ms: u64) -> Vec<String> {
+        let mut entries = Vec::new();
+        if tick_ms != 2000 {
+            entries.push(format!("tickTime={tick_ms}"));
+        }
+        for (key, value) in &self.config {
+            entries.push(conceal_setting(&format!("{key}={value}")));
+        }
+        entries.extend(self.jvm.iter().map(|flags| conceal_flags(flags)));
+        for (name, value) in &self.env {
+            if is_flag_variable(name) {
+                entries.extend(value.split_whitespace().map(conceal_flags));
+            } else {
+                entries.push(format!("{name}={HIDDEN}"));
+            }
+        }
+        entries
+    }
+
     /// Returns a server's output without the private values of these settings that it repeats.
     #[must_use]
     pub fn conceal_in_log(&self, log: &str) -> String {

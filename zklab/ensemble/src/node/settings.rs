@@ -9,12 +9,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use zkd_config::{Config, FLAG_VARIABLES, Property, jvm_flags, system_properties};
-use zklab_base::error::LabError;
+use zkd_config::{FLAG_VARIABLES, Property, jvm_flags, system_properties};
 
-use super::jvm_flag::is_flag_variable;
-use super::secrets::{HIDDEN, conceal_flags, conceal_setting};
-use super::tls::NodeEntries;
 use super::{OmittedSettings, SERVER_JVMFLAGS};
 
 /// Settings of a server, in the order in which they were given.
@@ -144,7 +140,7 @@ pub fn parse_variable(text: &str) -> Result<(String, String), String> {
 }
 
 /// Returns entries as the lines of a `zoo.cfg`.
-fn lines_of(entries: &[(String, String)]) -> String {
+pub(super) fn lines_of(entries: &[(String, String)]) -> String {
     let lines = entries
         .iter()
         .map(|(key, value)| format!("{key}={value}\n"));
@@ -157,92 +153,6 @@ impl Settings {
     pub fn has_serving_leader(&self) -> bool {
         let mut settings = self.config.iter();
         !settings.any(|(key, value)| key == "leaderServes" && value == "no")
-    }
-
-    /// Lists what differs from the defaults, for reports. CI jobs publish those, so the list has
-    /// only the values that are known to hold no secret.
-    #[must_use]
-    pub fn describe_changes(&self, tick_ms: u64) -> Vec<String> {
-        let mut entries = Vec::new();
-        if tick_ms != 2000 {
-            entries.push(format!("tickTime={tick_ms}"));
-        }
-        for (key, value) in &self.config {
-            entries.push(conceal_setting(&format!("{key}={value}")));
-        }
-        entries.extend(self.jvm.iter().map(|flags| conceal_flags(flags)));
-        for (name, value) in &self.env {
-            if is_flag_variable(name) {
-                entries.extend(value.split_whitespace().map(conceal_flags));
-            } else {
-                entries.push(format!("{name}={HIDDEN}"));
-            }
-        }
-        entries
-    }
-
-    /// Like [`Self::validate_with_tick`], for a `tickTime` of 2 s.
-    ///
-    /// # Errors
-    /// Fails if a server would not start with these entries.
-    pub fn validate(&self) -> Result<Vec<String>, LabError> {
-        self.validate_with_tick(2000)
-    }
-
-    /// Validates the `zoo.cfg` entries with zkd's parser and returns its warnings. The defaults of
-    /// several settings depend on the lab's `tickTime`.
-    ///
-    /// # Errors
-    /// Fails if a server would not start with these entries.
-    pub(crate) fn validate_with_tick(&self, tick_ms: u64) -> Result<Vec<String>, LabError> {
-        // Start with the mandatory keys. Only warnings about later lines are returned.
-        let mut text = format!("tickTime={tick_ms}\ndataDir=/data\nclientPort=2181\n");
-        let base_lines = text.lines().count();
-        let mut entries = self.config.clone();
-        NodeEntries::new(&mut entries, &self.jvm.join(" ")).assume_stores();
-        text.push_str(&lines_of(&entries));
-        match Config::parse_with_extra(&text, "zoo.cfg", self.flag_properties()) {
-            Ok(parsed) => Ok((parsed.warnings)
-                .into_iter()
-                .filter(|warning| warning.place.line.is_some_and(|line| line > base_lines))
-                .map(|warning| warning.what)
-                .collect()),
-            Err(error) => {
-                let problems = error.problems.iter().map(|problem| {
-                    let key = problem.key.as_deref().unwrap_or("zoo.cfg");
-                    let value = problem.value.as_ref().map(|value| format!("={value}"));
-                    let entry = conceal_setting(&format!("{key}{}", value.unwrap_or_default()));
-                    format!("{entry}: {}", problem.what)
-                });
-                Err(LabError::usage(problems.collect::<Vec<_>>().join("; "))
-                    .hint("zkd rejects this setting; nothing was changed"))
-            }
-        }
-    }
-
-    /// Returns the warnings for zkd or for Apache ZooKeeper. Fails if zkd would not start.
-    pub(crate) fn warnings_for(&self, is_zkd: bool, tick_ms: u64) -> Result<Vec<String>, LabError> {
-        if !is_zkd {
-            return Ok(self.warnings_for_apache(tick_ms));
-        }
-
-        let warnings = self.validate_with_tick(tick_ms)?;
-        self.check_omitted_for_zkd(tick_ms)?;
-        Ok(warnings)
-    }
-
-    /// Returns the warnings that also hold for Apache ZooKeeper: those about keys that neither
-    /// server knows. Each entry is parsed alone, so that one that zkd rejects hides no other.
-    pub(crate) fn warnings_for_apache(&self, tick_ms: u64) -> Vec<String> {
-        let warnings_of = |entry: &(String, String)| {
-            let alone = Self {
-                config: vec![entry.clone()],
-                ..Self::default()
-            };
-            alone.validate_with_tick(tick_ms).unwrap_or_default()
-        };
-        let warnings = self.config.iter().flat_map(warnings_of);
-        Vec::from_iter(warnings.filter(|warning| warning.starts_with("unknown key ")))
     }
 
     /// Returns true if the servers may use addresses that the lab does not know, such as those of a
@@ -356,7 +266,7 @@ impl Settings {
     }
 
     /// Returns the `-D` flags that zkd finds in its environment.
-    fn flag_properties(&self) -> Vec<Property> {
+    pub(super) fn flag_properties(&self) -> Vec<Property> {
         jvm_flags(&|name| match name {
             SERVER_JVMFLAGS => self.flags_for_zkd(),
             _ => self.variable(name),

@@ -1,7 +1,6 @@
 //! The report of `zklab kill-leader`, with the phases that `zklab_account` computes.
 
 use serde::{Deserialize, Serialize};
-pub use zklab_account::join_names;
 use zklab_account::views::waterfall::{PhaseNotes, PhaseSource, Phases};
 use zklab_base::event::HexZxid;
 use zklab_base::event::election::ElectionRecord;

@@ -156,7 +156,7 @@ impl Lab {
                     name: app.request.name.clone(),
                     addr: ensemble
                         .net
-                        .guest(app.place)
+                        .endpoint_address(app.place)
                         .map(|address| address.to_string()),
                     running: app.state_snapshot().process.is_some(),
                     restarts: app.restart_delay.get().is_some(),

@@ -47,7 +47,7 @@ pub(super) async fn endpoint_access(
     environment.push(ProgramTable::marker(slot));
     if lab
         .net
-        .door(slot)
+        .namespace_paths(slot)
         .is_some_and(|paths| paths.has_host_pids())
     {
         // The kernel will not kill the program when the lab stops.
@@ -73,7 +73,7 @@ async fn single_slot(lab: &Ensemble, selector: &str) -> Result<usize, LabError> 
 }
 
 fn namespaces_of(lab: &Ensemble, slot: usize) -> Result<NamespacePaths, LabError> {
-    lab.net.door(slot).ok_or_else(|| {
+    lab.net.namespace_paths(slot).ok_or_else(|| {
         LabError::usage(format!(
             "the nodes of lab {} have no network namespaces ({} network)",
             lab.spec.name,

@@ -293,7 +293,7 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
                 .send_final_response(Ok(packet_events::trace_writes(&lab, &request).await))
                 .await
         }
-        Request::Door { node } => {
+        Request::EndpointAccess { node } => {
             let access = lifecycle::endpoint_access(ensemble, &node, connection.peer_pid());
             connection.send_final_response(access.await).await
         }

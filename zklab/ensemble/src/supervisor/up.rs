@@ -14,6 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use zkd_proto::client::SessionState;
 use zkd_proto::ids::Zxid;
+use zklab_account::sources::shows_present_state;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::{EventSource, HexZxid, LabEvent, LabEventKind, Role};
@@ -235,8 +236,8 @@ async fn start_servers(
         has_lab_super_user: request.lab.setup.settings.allows_lab_super_user(),
         ..from
     });
-    report.doubts = request.setting_warnings()?;
-    (report.doubts).extend(lockout.as_ref().map(|error| error.cause.clone()));
+    report.setting_warnings = request.setting_warnings()?;
+    (report.setting_warnings).extend(lockout.as_ref().map(|error| error.cause.clone()));
     report.lockout = lockout;
     Ok(report)
 }
@@ -635,7 +636,7 @@ fn report(
         steps,
         apps: ensemble.app_statuses(),
         from: None,
-        doubts: Vec::new(),
+        setting_warnings: Vec::new(),
         lockout: None,
         host_stall_max_ms: ms(lab.stall.longest_stall_us(request.asked_us, now_us())),
     })
@@ -671,7 +672,12 @@ async fn server_version(ensemble: &Ensemble, id: NodeId) -> Option<String> {
     if let Some(version) = ensemble.reported_state(id).version {
         return Some(version);
     }
-    let response = four_letter::send(ensemble.net.way(id).ok()?, "srvr", VERSION_TIMEOUT).await;
+    let response = four_letter::send(
+        ensemble.net.direct_socket(id).ok()?,
+        "srvr",
+        VERSION_TIMEOUT,
+    )
+    .await;
     four_letter::parse_status("", &response.ok()?).version
 }
 
@@ -686,7 +692,7 @@ fn phases(
     let mut ends = [None; 5];
     // The network is created during the supervisor phase, and is reported as a phase of its own.
     let mut network_us = 0;
-    for event in events.iter().filter(|event| event.src != EventSource::Wire) {
+    for event in events.iter().filter(|event| shows_present_state(event.src)) {
         let at_leader = event.node == Some(leader);
         let end = match &event.kind {
             LabEventKind::NetReady { took_us, .. } => {

@@ -238,7 +238,7 @@ pub trait Network: Send + Sync {
     ///
     /// # Errors
     /// Fails if the socket cannot be created.
-    fn way(&self, node: NodeId) -> io::Result<UnconnectedSocket> {
+    fn direct_socket(&self, node: NodeId) -> io::Result<UnconnectedSocket> {
         Ok(UnconnectedSocket {
             socket: TcpSocket::new_v4()?,
             to: self.client(node),
@@ -294,7 +294,7 @@ pub trait Network: Send + Sync {
     }
 
     /// Returns the address of an endpoint that is not a server, if it has its own.
-    fn guest(&self, _endpoint: usize) -> Option<Ipv4Addr> {
+    fn endpoint_address(&self, _endpoint: usize) -> Option<Ipv4Addr> {
         None
     }
 
@@ -330,7 +330,7 @@ pub trait Network: Send + Sync {
     }
 
     /// Returns the paths of an endpoint's namespaces, if it has any.
-    fn door(&self, _endpoint: usize) -> Option<NamespacePaths> {
+    fn namespace_paths(&self, _endpoint: usize) -> Option<NamespacePaths> {
         None
     }
 }

@@ -210,7 +210,7 @@ impl Network for NamespacedNetwork {
         self.subnet.address(node.index())
     }
 
-    fn way(&self, node: NodeId) -> io::Result<UnconnectedSocket> {
+    fn direct_socket(&self, node: NodeId) -> io::Result<UnconnectedSocket> {
         let socket = tcp_socket(&self.namespaces, node.index())?;
         let to = (self.address(node), self.client_port()).into();
         Ok(UnconnectedSocket { socket, to })
@@ -233,7 +233,9 @@ impl Network for NamespacedNetwork {
             return self.spawn(endpoint, command);
         }
         // The host's `/proc` is correct only for a process that stays in the host's PID namespace.
-        let paths = self.door(endpoint).ok_or(io::ErrorKind::NotFound)?;
+        let paths = self
+            .namespace_paths(endpoint)
+            .ok_or(io::ErrorKind::NotFound)?;
         system::start_in_netns(command.as_std_mut(), File::open(paths.net)?.into());
         command.spawn()
     }
@@ -302,7 +304,7 @@ impl Network for NamespacedNetwork {
         Ok(())
     }
 
-    fn guest(&self, endpoint: usize) -> Option<Ipv4Addr> {
+    fn endpoint_address(&self, endpoint: usize) -> Option<Ipv4Addr> {
         Some(self.subnet.address(endpoint))
     }
 
@@ -310,7 +312,7 @@ impl Network for NamespacedNetwork {
         self.namespaces.run_in(node.index(), destroy_connections)
     }
 
-    fn door(&self, endpoint: usize) -> Option<NamespacePaths> {
+    fn namespace_paths(&self, endpoint: usize) -> Option<NamespacePaths> {
         let own_pid = std::process::id();
         let netns = self.namespaces.netns_fd(endpoint)?;
         let init = match self.namespaces.can_mount_proc() {

@@ -6,10 +6,10 @@ use std::ops::Range;
 use zklab_base::clock::ms;
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_base::event::{LabEvent, LabEventKind};
+use zklab_base::exit_reason::ExitReason;
 use zklab_ensemble::fault::link_settings::{LinkShowRequest, LinksReport};
 use zklab_ensemble::fault::process::StartRequest;
 use zklab_ensemble::fault::request::FaultRequest;
-use zklab_ensemble::node::process::ExitReason;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::traffic::count_noun;
 

@@ -20,7 +20,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
-use zklab_ensemble::node::process::ExitReason;
+use zklab_base::exit_reason::ExitReason;
 use zklab_ensemble::node::secrets::HIDDEN;
 use zklab_ensemble::supervisor::protocol::{HexSeed, LabInfo, Request};
 

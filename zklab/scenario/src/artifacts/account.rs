@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use zklab_account::{Account, AccountBuilder};
 use zklab_base::event::LabEvent;
-use zklab_ensemble::account::{Account, AccountBuilder};
 use zklab_ensemble::cluster::ServerStart;
 use zklab_ensemble::fault::takeover::add_owner_gaps;
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use zklab_account::{Account, length_us};
 use zklab_base::clock::ms;
-use zklab_ensemble::account::{Account, length_us};
 
 /// Name of the file in the run directory.
 pub(crate) const FILE: &str = "availability.json";

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use serde_json::Value;
 use zkd_proto::ids::{SessionId, Zxid};
+use zklab_account::write_pause::WriteWaits;
 use zklab_check::history::{HistoryLine, OpLine, Outcome, SessionLine};
-use zklab_ensemble::account::write_pause::WriteWaits;
 
 /// Maximum number of writes kept from those that the verdict mentions.
 const VERDICT_WRITES_KEPT_MAX: usize = 4;

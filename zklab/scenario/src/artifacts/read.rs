@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 use zkd_proto::ids::Zxid;
+use zklab_account::{Account, AccountBuilder, length_us};
 use zklab_base::error::LabError;
 use zklab_base::event::{HexZxid, LabEvent};
-use zklab_ensemble::account::{Account, AccountBuilder, length_us};
 use zklab_ensemble::observe::txn_trace::{ServerProgress, TraceCoverage, TxnMessage};
 
 use super::availability::Availability;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use zklab_account::Account;
 use zklab_base::error::Exit;
 use zklab_base::event::{HexZxid, Role};
 use zklab_base::id::NodeId;
-use zklab_ensemble::account::Account;
 use zklab_ensemble::supervisor::protocol::HexSeed;
 
 use super::applications::ApplicationRecord;

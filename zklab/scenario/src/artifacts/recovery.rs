@@ -3,11 +3,10 @@
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use zklab_account::{Account, join_names};
 use zklab_base::clock::ms;
 use zklab_base::id::NodeId;
 use zklab_base::time_text::format_ms;
-use zklab_ensemble::account::Account;
-use zklab_ensemble::observe::waterfall::join_names;
 
 use super::coverage::RecoveryCoverage;
 
@@ -122,8 +121,8 @@ impl fmt::Display for Recovery {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use zklab_account::AccountBuilder;
     use zklab_base::event::HexZxid;
-    use zklab_ensemble::account::AccountBuilder;
 
     use super::*;
     use crate::artifacts::upgrade::add_account_events;

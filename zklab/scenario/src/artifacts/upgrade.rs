@@ -8,10 +8,10 @@ use std::path::Path;
 
 use regex::{Captures, Regex};
 use serde_json::{Value, json};
+use zklab_account::Account;
 use zklab_base::event::fault_outcome::{DiskEffect, FaultOutcome};
 use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
-use zklab_ensemble::account::Account;
 use zklab_ensemble::fault::amount::Unit;
 use zklab_ensemble::fault::syntax::split_step;
 use zklab_ensemble::node::Settings;

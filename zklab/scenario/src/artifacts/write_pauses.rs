@@ -4,8 +4,8 @@
 use std::cmp::max_by_key;
 use std::ops::Range;
 
-use zklab_ensemble::account::length_us;
-use zklab_ensemble::account::write_pause::WriteWaits;
+use zklab_account::length_us;
+use zklab_account::write_pause::WriteWaits;
 use zklab_ensemble::load::session_log::ClientRole;
 use zklab_ensemble::load::{canaries, monitors};
 

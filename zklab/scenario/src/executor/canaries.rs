@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use zklab_account::fault_periods::FaultPeriods;
 use zklab_base::clock::now_us;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::event::{FaultDetails, FaultKind};
 use zklab_base::id::NodeId;
-use zklab_ensemble::account::fault_periods::FaultPeriods;
 use zklab_ensemble::load::canaries::{Canaries, CanaryResults, Disconnect};
 use zklab_ensemble::supervisor::protocol::LabInfo;
 

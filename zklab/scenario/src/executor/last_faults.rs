@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
+use zklab_account::fault_periods::{FaultPeriod, FaultPeriods};
 use zklab_base::event::{FaultDetails, FaultKind, LabEventKind};
-use zklab_ensemble::account::fault_periods::{FaultPeriod, FaultPeriods};
 
 use super::Executor;
 

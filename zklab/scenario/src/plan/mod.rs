@@ -74,14 +74,6 @@ pub struct Plan {
     pub check: EnabledChecks,
 }
 
-impl std::ops::Deref for Plan {
-    type Target = LabDescription;
-
-    fn deref(&self) -> &LabDescription {
-        &self.lab
-    }
-}
-
 impl Plan {
     /// Returns the plan as it may be printed, which cannot run if it had secrets.
     #[must_use]

@@ -21,9 +21,9 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::exit_reason::ExitReason;
 use zklab_base::time_text::format_ms;
 use zklab_ensemble::node::descendants;
-use zklab_ensemble::node::process::ExitReason;
 use zklab_ensemble::supervisor::protocol::LabInfo;
 
 use crate::artifacts::file_name::to_file_name;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use zklab_ensemble::account::Account;
+use zklab_account::Account;
 
 use super::expect::{NO_OWNER_MAX, Period, TAKEOVER_MAX, Timing};
 

@@ -7,9 +7,9 @@ use std::ops::Range;
 
 use serde_json::Value;
 use zkd_proto::error::ErrorCode;
+use zklab_account::write_pause::WriteWaits;
 use zklab_base::id::NodeId;
 use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome, SessionLine};
-use zklab_ensemble::account::write_pause::WriteWaits;
 use zklab_ensemble::load::session_log::{ClientRole, Contact, SessionRecord};
 use zklab_ensemble::observe::stall::LostTime;
 use zklab_net::relay::HexSessionId;

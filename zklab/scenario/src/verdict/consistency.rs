@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use serde_json::Value;
-use zklab_base::event::EventSource;
+use zklab_account::sources::is_from_feed;
 use zklab_check::Rule;
 use zklab_check::history::History;
 
@@ -28,7 +28,7 @@ pub(super) fn check(run: &RunEvidence, enabled: &EnabledChecks, findings: &mut F
     let facts = &run.facts;
 
     // Only zkd has an event feed. A path in `--server` may name any server.
-    let has_feed = run.events.iter().any(|event| event.src == EventSource::Zkd);
+    let has_feed = run.events.iter().any(is_from_feed);
     let is_zkd = if facts.has_apache() {
         Some(false)
     } else {

@@ -1,7 +1,7 @@
 //! Decides whether something other than the servers explains all missed expectations.
 
+use zklab_account::join_names;
 use zklab_ensemble::fault::amount::Unit;
-use zklab_ensemble::observe::waterfall::join_names;
 
 use super::availability::has_unsound_links;
 use super::figures::RunFigures;

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 
 use zklab_account::sources::is_from_feed;
 use zklab_base::event::{FaultKind, LabEvent, LabEventKind};
+use zklab_base::exit_reason::ExitReason;
 use zklab_base::id::NodeId;
 use zklab_ensemble::fault::disk::DiskEffect;
-use zklab_ensemble::node::process::ExitReason;
 
 use crate::artifacts::facts::RunSetup;
 

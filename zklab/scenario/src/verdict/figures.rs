@@ -2,20 +2,19 @@
 
 use std::ops::Range;
 
+use zklab_account::{Account, are_simultaneous, length_us};
 use zklab_base::clock::ms;
-use zklab_ensemble::account::{Account, are_simultaneous, length_us};
 
 use super::allowance::session_config;
 use super::client_experience::ClientExperience;
 use super::outages::OutageRules;
 use super::takeovers::longest_takeover_us;
-use crate::artifacts::account;
 use crate::artifacts::coverage::RecoveryCoverage;
 use crate::artifacts::evidence::RunEvidence;
 use crate::artifacts::facts::{LabPlace, RunFacts, TreeComparison};
 use crate::artifacts::record::LoadRecord;
 use crate::artifacts::recovery::Recovery;
-use crate::artifacts::upgrade;
+use crate::artifacts::{account, upgrade};
 use crate::spec::expect::{Expectations, TAKEOVER_MAX};
 use crate::spec::limit_table::{Measurements, TimesByPath};
 

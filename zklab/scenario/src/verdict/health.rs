@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use zklab_account::fault_periods::FaultPeriods;
 use zklab_base::event::fault_kind::FaultImpact;
 use zklab_base::event::fault_outcome::DiskEffect;
 use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind};
 use zklab_base::id::{NodeId, VotingRole};
-use zklab_ensemble::account::fault_periods::FaultPeriods;
 use zklab_net::links::matrix::HOST_CLIENTS_ENDPOINT;
 
 use super::links::{LinkCondition, LinkDemand, UnsoundLinks};

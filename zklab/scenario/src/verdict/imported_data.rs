@@ -1,6 +1,6 @@
 //! The `imported-data` check: only the user's own programs change the znodes that a case imported.
 
-use zklab_ensemble::observe::waterfall::join_names;
+use zklab_account::join_names;
 use zklab_net::traffic::count_noun;
 
 use super::consistency::SEE_LOGS;

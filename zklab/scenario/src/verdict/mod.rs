@@ -30,9 +30,9 @@ use std::fs::File;
 use std::io::BufReader;
 use std::path::Path;
 
+use zklab_account::join_names;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
-use zklab_ensemble::observe::waterfall::join_names;
 
 use self::availability::Observations;
 use self::client_experience::ClientExperience;

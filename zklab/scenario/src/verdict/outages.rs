@@ -5,10 +5,10 @@
 
 use std::ops::Range;
 
+use zklab_account::join_names;
 use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_base::time_text::format_offset;
 use zklab_ensemble::observe::stall::LostTime;
-use zklab_ensemble::observe::waterfall::join_names;
 
 use super::allowance::Allowance;
 use super::client_experience::{FinalClientWait, Silence};

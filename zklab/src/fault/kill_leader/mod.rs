@@ -6,10 +6,10 @@ pub(crate) mod owner;
 
 use std::path::Path;
 
+use zklab_account::join_names;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::time_text::format_ms;
 use zklab_ensemble::cluster::status::{NodeState, Status};
-use zklab_ensemble::observe::waterfall::join_names;
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
 use zklab_ensemble::supervisor::kill_leader::BudgetVerdict;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;

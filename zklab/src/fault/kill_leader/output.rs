@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use zklab_account::join_names;
 use zklab_account::views::waterfall::PhaseSource;
 use zklab_base::event::election::ElectionRecord;
 use zklab_base::id::NodeId;
 use zklab_base::time_text::format_ms;
 use zklab_ensemble::fault::signal::FailureMode;
 use zklab_ensemble::load::writers::WriterStats;
-use zklab_ensemble::observe::waterfall::{Reelection, join_names};
+use zklab_ensemble::observe::waterfall::Reelection;
 use zklab_ensemble::supervisor::protocol::KillReport;
 
 use crate::output::Printer;

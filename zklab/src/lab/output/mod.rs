@@ -5,6 +5,7 @@ pub(crate) mod pcap;
 
 use std::path::PathBuf;
 
+use zklab_account::join_names;
 use zklab_base::error::Exit;
 use zklab_base::event::{FaultDetails, FaultKind, Role};
 use zklab_base::id::NodeId;
@@ -12,7 +13,6 @@ use zklab_base::time_text::format_ms;
 use zklab_ensemble::cluster::status::{DigestStatus, NodeState, NodeStatus, Status};
 use zklab_ensemble::fault::action::ActionReport;
 use zklab_ensemble::node::VotingRole;
-use zklab_ensemble::observe::waterfall::join_names;
 use zklab_ensemble::supervisor::protocol::{
     DownReport, ImportedData, MemberReport, NodeStateAfterStart, StateAfterNodeStart, UpReport,
 };
@@ -53,7 +53,7 @@ pub(crate) fn up(out: &Printer, report: &UpReport) {
     } else if !report.net.has_namespaces() {
         out.line(&format!("  {}", report.net.description()));
     }
-    for warning in &report.doubts {
+    for warning in &report.setting_warnings {
         out.line(&format!("  {} {warning}", paint.yellow("zoo.cfg:")));
     }
     if let Some(from) = &report.from {

@@ -43,7 +43,7 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
         text += "Unknown.\n\n";
     }
 
-    let settings = plan.setup.settings.config.iter();
+    let settings = plan.lab.setup.settings.config.iter();
     let settings =
         String::from_iter(settings.map(|(key, value)| {
             format!(", {}", code(&conceal_setting(&format!("{key}={value}"))))
@@ -51,9 +51,9 @@ pub(crate) fn bug_report(data: &RunData, plan: &Plan) -> String {
     text += &format!(
         "## Steps\n\n1. Start {} voters (n1, …) and {} observers with `tickTime={}`{settings}. Let {} \
          clients send up to {} requests per second ({}).\n",
-        plan.nodes,
-        plan.observers,
-        plan.tick_us / 1000,
+        plan.lab.nodes,
+        plan.lab.observers,
+        plan.lab.tick_us / 1000,
         plan.clients,
         plan.rate,
         code(&plan.mix),

@@ -90,5 +90,5 @@ pub(crate) fn write(name: &Path, text: &str) -> Result<(), LabError> {
 }
 
 /// The ways to decide without a guess whether a command gave up.
-pub(crate) const EXACT_WAYS: &str = "for an exact verdict, add --verify COMMAND, exit with 75 and \
+pub(crate) const EXACT_VERDICT_ADVICE: &str = "for an exact verdict, add --verify COMMAND, exit with 75 and \
     pass --allow-errors=75, pass --allow-errors=REGEX, or use the pytest or JUnit plugin";

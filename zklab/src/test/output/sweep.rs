@@ -10,7 +10,7 @@ use zklab_scenario::apptest::sweep::{FailedRun, FailureGroup, SweepOutcome, Swee
 use super::experience_line;
 use crate::output::Printer;
 use crate::output::progress::Progress;
-use crate::report::run::EXACT_WAYS;
+use crate::report::run::EXACT_VERDICT_ADVICE;
 
 /// Number of further cases that are listed for one group of failures.
 const SIMILAR_CASES_MAX: usize = 3;
@@ -214,7 +214,7 @@ fn print_guesses(out: &Printer, guesses: &[(&FailedRun, Vec<&str>)]) {
             out.stderr_line(&format!("     | {}", printable(line)));
         }
     }
-    out.stderr_line(&format!("     {EXACT_WAYS}"));
+    out.stderr_line(&format!("     {EXACT_VERDICT_ADVICE}"));
 }
 
 /// Lists the first few causes of these failures that differ.

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use tokio::time::Instant;
+use zklab_account::sources::is_from_packets;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::{EventSource, LabEventKind};
@@ -350,7 +351,7 @@ async fn observed_sync(lab: &Ensemble, id: NodeId, begin_us: u64) -> Option<Sync
                 bytes,
                 took_us,
                 ..
-            } if to == name && event.src == EventSource::Wire && event.t_us >= begin_us => {
+            } if to == name && is_from_packets(&event) && event.t_us >= begin_us => {
                 Some(SyncDetails {
                     mode,
                     txns: txns.unwrap_or(0),

@@ -79,7 +79,8 @@ pub enum Request {
     /// Return the servers' messages about particular writes.
     Flow(WriteTraceRequest),
     /// Return how to run a program as a part of a node.
-    Door {
+    #[serde(rename = "door")]
+    EndpointAccess {
         /// Selector of the node or application.
         node: String,
     },
@@ -383,7 +384,8 @@ pub struct UpReport {
     pub from: Option<ImportedData>,
     /// Warnings about the server settings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub doubts: Vec<String>,
+    #[serde(rename = "doubts")]
+    pub setting_warnings: Vec<String>,
     /// Set if the servers reject the identity of the lab's own clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lockout: Option<LabError>,

@@ -330,6 +330,6 @@ async fn find_clients(
 async fn send_word(lab: &Ensemble, node: NodeId, word: &str) -> Option<String> {
     let process = lab.reported_state(node).process;
     process.filter(|process| !process.is_stopped())?;
-    let response = four_letter::send(lab.net.way(node).ok()?, word, QUERY_TIMEOUT);
+    let response = four_letter::send(lab.net.direct_socket(node).ok()?, word, QUERY_TIMEOUT);
     response.await.ok()
 }

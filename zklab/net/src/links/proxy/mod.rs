@@ -152,7 +152,7 @@ impl Network for ProxyNetwork {
         self.subnet.address(node.index())
     }
 
-    fn way(&self, node: NodeId) -> io::Result<UnconnectedSocket> {
+    fn direct_socket(&self, node: NodeId) -> io::Result<UnconnectedSocket> {
         let address = SocketAddrV4::new(self.address(node), self.client_port());
         unconnected(self.routes.server_address(address))
     }
@@ -228,7 +228,7 @@ impl Network for ProxyNetwork {
         Ok(())
     }
 
-    fn guest(&self, endpoint: usize) -> Option<Ipv4Addr> {
+    fn endpoint_address(&self, endpoint: usize) -> Option<Ipv4Addr> {
         Some(self.subnet.address(endpoint))
     }
 

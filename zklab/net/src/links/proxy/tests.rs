@@ -317,7 +317,7 @@ fn connection_to_an_application_crosses_its_link() {
     let (lab, app) = (Fixture::new(1), HOST_CLIENTS_ENDPOINT + 1);
     lab.net.admit(app).unwrap();
     lab.set(0, app, LinkFaults::default());
-    let listener = TcpListener::bind((lab.net.guest(app).unwrap(), 0)).unwrap();
+    let listener = TcpListener::bind((lab.net.endpoint_address(app).unwrap(), 0)).unwrap();
     let address = listener.local_addr().unwrap();
     let mut command = std::process::Command::new("bash");
     command.arg("-c").arg(format!(

@@ -3,7 +3,8 @@
 use serde_json::Value;
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
-use zklab_base::event::{EventSource, LabEvent, LabEventKind};
+use zklab_account::sources::is_from_feed;
+use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_base::id::NodeId;
 use zklab_check::logs::SyncRecord;
 use zklab_ensemble::fault::process::KillRequest;
@@ -92,13 +93,13 @@ fn saw_all_syncs(node: NodeId, facts: &RunFacts, events: &[LabEvent], has_captur
         return true;
     }
 
-    let is_from_feed = |event: &LabEvent| event.node == Some(node) && event.src == EventSource::Zkd;
+    let is_own_report = |event: &LabEvent| event.node == Some(node) && is_from_feed(event);
     let ran_apache = facts
         .lab
         .starts
         .iter()
         .any(|start| start.node == node && start.is_apache);
-    !ran_apache && events.iter().any(is_from_feed)
+    !ran_apache && events.iter().any(is_own_report)
 }
 
 /// Returns the highest zxid of a SNAP that `node` was seen to receive, or 0.

@@ -8,7 +8,7 @@ use zklab_scenario::apptest::sweep::{FailedRun, SweepOutcome};
 
 use crate::output::markup::Markup;
 use crate::output::page;
-use crate::report::run::EXACT_WAYS;
+use crate::report::run::EXACT_VERDICT_ADVICE;
 
 /// The manual's page on known bugs and their fixes.
 const MANUAL_PAGE: &str = "docs/lab/application-bugs.md";
@@ -92,7 +92,7 @@ fn list_guesses(page: &mut Markup, guesses: &[(&FailedRun, Vec<&str>)]) {
         return;
     }
     let text = format!(
-        "In {}, that is a guess from the last message; {EXACT_WAYS}. The command printed these \
+        "In {}, that is a guess from the last message; {EXACT_VERDICT_ADVICE}. The command printed these \
          lines only under faults:",
         count_noun(guesses.len(), "case")
     );
