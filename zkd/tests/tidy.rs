@@ -5,7 +5,7 @@
 //! socket. ARCHITECTURE.md gives the reasons. Each violation is reported with its location and a
 //! remedy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -107,6 +107,83 @@ const ACYCLIC_MODULES: [(&str, &str); 5] = [
     ("zklab/ensemble/src", "disk"),
     ("zklab/ensemble/src", "fault"),
 ];
+
+/// Crates in which no import cycle may include a directory, or more than `CYCLE_FILES_MAX` files.
+const CRATES_WITH_SMALL_CYCLES: [&str; 4] =
+    ["zklab/account", "zklab/ensemble", "zklab/scenario", "zklab"];
+
+const CYCLE_FILES_MAX: usize = 3;
+
+/// A concept of the lab that has one definition.
+struct SingleDefinition {
+    /// Returns true for a line of code, without its blanks, that belongs in the definition.
+    is_use: fn(&str) -> bool,
+    /// The starts of the paths of the files that make up the definition.
+    homes: &'static [&'static str],
+    advice: &'static str,
+}
+
+const SOURCE_RANKING: SingleDefinition = SingleDefinition {
+    is_use: |code| {
+        let comparisons = [
+            ".src==",
+            ".src!=",
+            "=EventSource::",
+            "matches!(event.src",
+            "matchevent.src",
+        ];
+        let compares =
+            comparisons.iter().any(|text| code.contains(text)) && !code.starts_with("let");
+        let is_pattern =
+            code.contains("EventSource::") && (code.contains("=>") || code.contains('|'));
+        compares || is_pattern
+    },
+    homes: &["zklab/account/src/"],
+    advice: "only one state machine ranks the feed, the packets and the polls: read its transitions",
+};
+
+const STEP_TEXT: SingleDefinition = SingleDefinition {
+    is_use: |code| {
+        let words = ["split_step(", "to_step("];
+        let written = [".do_", ".written", ".resolved", ".text()", ".action()"];
+        let splits = [
+            ".split",
+            ".rsplit",
+            ".starts_with(",
+            ".strip_prefix(",
+            ".contains(",
+        ];
+        let reads = |text: &&str| {
+            let converted =
+                ["", ".to_string()", ".unwrap_or_default()"].map(|call| format!("{text}{call}"));
+            let mut calls = converted
+                .iter()
+                .flat_map(|start| splits.map(|split| format!("{start}{split}")));
+            calls.any(|call| code.contains(&call))
+        };
+        words.iter().any(|word| code.contains(word)) || written.iter().any(reads)
+    },
+    homes: &[
+        "zklab/ensemble/src/fault/step.rs",
+        "zklab/ensemble/src/fault/syntax.rs",
+        "zklab/scenario/src/spec/action/",
+        "zklab/scenario/src/artifacts/upgrade.rs",
+    ],
+    advice: "only the parser reads the text of a step: match on its `Action`",
+};
+
+const VERDICT_CHANGE: SingleDefinition = SingleDefinition {
+    is_use: |code| {
+        let target = code
+            .split_once('=')
+            .filter(|(_, rest)| !rest.starts_with(['=', '>']));
+        target.is_some_and(|(left, _)| {
+            left.ends_with(".verdict") || left.starts_with('(') && left.contains(".verdict,")
+        })
+    },
+    homes: &["zklab/scenario/src/verdict/"],
+    advice: "only `verdict` changes a verdict: save the observation with the run's facts",
+};
 
 /// Words that the wording rules in CONTRIBUTING.md exclude, each with what to write instead.
 const RETIRED_WORDS: [(&str, &str); 9] = [
@@ -359,23 +436,31 @@ fn absolute_paths(source: &SourceFile) -> Vec<(usize, Segments)> {
 /// For each child of a module, the siblings that it imports, each with the location of one import.
 type ImportGraph = BTreeMap<String, BTreeMap<String, String>>;
 
-/// Returns the imports among the children of the top-level module `parent`. An item that `parent`
-/// re-exports counts for the child that defines it.
-fn sibling_imports(sources: &[SourceFile], parent: &str) -> ImportGraph {
+/// Returns the imports among the children of the module `parent`. An item that `parent` re-exports
+/// counts for the child that defines it.
+fn sibling_imports(sources: &[SourceFile], parent: &[String]) -> ImportGraph {
+    let depth = parent.len();
+    let files = || {
+        sources
+            .iter()
+            .filter(|source| source.module_path().starts_with(parent))
+    };
+
     let mut child_by_name = BTreeMap::new();
-    let files = || sources.iter().filter(|source| source.module() == parent);
-    for source in files().filter(|source| source.depth() == 1) {
+    for source in files().filter(|source| source.depth() == depth) {
         for (_, mut path) in paths_starting_with(source, "use ") {
             path.retain(|name| name != "self");
             child_by_name.insert(path[path.len() - 1].clone(), path[0].clone());
         }
     }
-    let children = || files().filter_map(|file| Some((file.module_path().get(1)?.clone(), file)));
+    let children =
+        || files().filter_map(|file| Some((file.module_path().get(depth)?.clone(), file)));
     child_by_name.extend(children().map(|(child, _)| (child.clone(), child)));
+
     let mut graph = ImportGraph::new();
     for (child, source) in children() {
         for (number, path) in absolute_paths(source) {
-            let name = path.get(1).filter(|_| path[0] == parent);
+            let name = path.get(depth).filter(|_| path.starts_with(parent));
             let sibling = name.and_then(|name| child_by_name.get(name));
             if let Some(sibling) = sibling.filter(|sibling| **sibling != child) {
                 let edges = graph.entry(child.clone()).or_default();
@@ -403,7 +488,7 @@ fn is_reachable(graph: &ImportGraph, from: &str, to: &str) -> bool {
 
 /// Returns one line for each import among the children of `parent` that is part of a cycle.
 fn cyclic_imports(sources: &[SourceFile], parent: &str) -> Vec<String> {
-    let graph = sibling_imports(sources, parent);
+    let graph = sibling_imports(sources, &[parent.to_owned()]);
     let mut found = Vec::new();
     for (child, edges) in &graph {
         for (sibling, location) in edges {
@@ -416,6 +501,53 @@ fn cyclic_imports(sources: &[SourceFile], parent: &str) -> Vec<String> {
         }
     }
     found
+}
+
+/// Returns one line for each cycle, in any directory, that includes a subdirectory or too many files.
+fn large_cycles(sources: &[SourceFile]) -> Vec<String> {
+    let parents = sources
+        .iter()
+        .filter(|source| source.crate_path.ends_with("/mod.rs"));
+    let directories = Vec::from_iter(parents.map(SourceFile::module_path));
+
+    let mut found = BTreeSet::new();
+    for parent in &directories {
+        let graph = sibling_imports(sources, parent);
+        let is_directory =
+            |child: &&str| directories.contains(&[&parent[..], &[(*child).to_owned()]].concat());
+        for child in graph.keys() {
+            let is_in_cycle = |other: &&str| {
+                is_reachable(&graph, child, other) && is_reachable(&graph, other, child)
+            };
+            let cycle = Vec::from_iter(graph.keys().map(String::as_str).filter(is_in_cycle));
+            if cycle.len() > CYCLE_FILES_MAX || cycle.len() > 1 && cycle.iter().any(is_directory) {
+                found.insert(format!(
+                    "in {}, {} import each other: move the shared items to a module of their own",
+                    parent.join("::"),
+                    cycle.join(", ")
+                ));
+            }
+        }
+    }
+    Vec::from_iter(found)
+}
+
+impl SingleDefinition {
+    /// Returns one line for each use outside the definition's files.
+    fn violations(&self, sources: &[SourceFile]) -> Vec<String> {
+        let mut found = Vec::new();
+        for source in sources {
+            if self.homes.iter().any(|home| source.name.starts_with(home)) {
+                continue;
+            }
+            for (number, line) in source.code() {
+                if (self.is_use)(&line.replace(' ', "")) {
+                    found.push(format!("{}:{number}: {}", source.name, self.advice));
+                }
+            }
+        }
+        found
+    }
 }
 
 fn is_ident_char(c: char) -> bool {
@@ -634,6 +766,81 @@ fn no_unfinished_code_markers() {
 fn sibling_modules_form_no_import_cycles() {
     let violations = ACYCLIC_MODULES.map(|(root, parent)| cyclic_imports(&sources(root), parent));
     assert_none(&violations.concat());
+}
+
+#[test]
+fn lab_has_no_large_import_cycles() {
+    let cycles = CRATES_WITH_SMALL_CYCLES.map(|dir| large_cycles(&sources(&format!("{dir}/src"))));
+    assert_none(&cycles.concat());
+}
+
+#[test]
+fn cycle_is_large_with_a_directory_or_too_many_files() {
+    let count = |files: usize, last: &str| {
+        let mut sources = vec![example_source("m/n/mod.rs", "")];
+        for index in 0..files {
+            let end = if index + 1 == files { last } else { ".rs" };
+            let import = format!("use super::f{};", (index + 1) % files);
+            sources.push(example_source(&format!("m/n/f{index}{end}"), &import));
+        }
+        large_cycles(&sources).len()
+    };
+
+    assert_eq!(count(CYCLE_FILES_MAX, ".rs"), 0);
+    assert_eq!(count(CYCLE_FILES_MAX + 1, ".rs"), 1);
+    assert_eq!(count(2, "/mod.rs"), 1);
+}
+
+#[test]
+fn central_concepts_of_the_lab_have_one_definition() {
+    let crates = Vec::from_iter(
+        CRATES
+            .into_iter()
+            .filter(|(dir, _)| dir.starts_with("zklab")),
+    );
+    let sources = sources_of(&crates);
+    let definitions = [SOURCE_RANKING, STEP_TEXT, VERDICT_CHANGE];
+    assert_none(
+        &definitions
+            .map(|definition| definition.violations(&sources))
+            .concat(),
+    );
+}
+
+#[test]
+fn definition_check_tells_a_second_definition_from_a_use() {
+    for (definition, line, is_rejected) in [
+        (SOURCE_RANKING, "if event.src == EventSource::Zkd {", true),
+        (SOURCE_RANKING, "EventSource::Wire => has_feed,", true),
+        (
+            SOURCE_RANKING,
+            "log.emit(None, EventSource::Host, kind);",
+            false,
+        ),
+        (STEP_TEXT, "step.written.to_string().split(' ')", true),
+        (
+            STEP_TEXT,
+            "line.do_.to_string().starts_with(\"kill\")",
+            true,
+        ),
+        (STEP_TEXT, "split_step(text, &[])", true),
+        (STEP_TEXT, "quoted(&step.written.to_string())", false),
+        (VERDICT_CHANGE, "record.verdict = Verdict::Failed;", true),
+        (VERDICT_CHANGE, "(run.verdict, run.message) = result;", true),
+        (
+            VERDICT_CHANGE,
+            "if record.verdict == Verdict::Pass {",
+            false,
+        ),
+    ] {
+        let count = |path| definition.violations(&[example_source(path, line)]).len();
+        assert_eq!(
+            count("zklab/src/view.rs"),
+            usize::from(is_rejected),
+            "{line}"
+        );
+        assert_eq!(count(definition.homes[0]), 0, "{line}");
+    }
 }
 
 #[test]
