@@ -1,23 +1,23 @@
-# Runs fault scenarios in an unprivileged container. Copy this job into .gitlab-ci.yml.
+# Runs the fault scenarios in the directory `scenarios`, in an unprivileged container. Copy this job into .gitlab-ci.yml.
 zookeeper-faults:
-  image: buildpack-deps:bookworm-curl
-  timeout: 30m
+  image: rust:1.100-trixie
+  timeout: 1h
   variables:
-    # A job that reaches its own timeout uploads no artifacts, so the script must end first.
-    RUNNER_SCRIPT_TIMEOUT: 25m
-    # Customize: the URL of the archive that scripts/package made.
-    ZKD_ARCHIVE: https://github.com/OWNER/REPOSITORY/releases/download/v0.10.0/zkd-0.10.0-x86_64-linux.tar.gz
+    ZKD_REPOSITORY: https://github.com/OWNER/REPOSITORY # Customize: the repository of zkd and zklab.
+    ZKD_TAG: v0.10.0
+    RUNNER_SCRIPT_TIMEOUT: 55m # A job that reaches its own timeout uploads no artifacts.
+  cache: { key: zkd-$ZKD_TAG-trixie, paths: [.zkd], when: always }
   script:
-    - mkdir /tmp/zkd && curl -fsSL "$ZKD_ARCHIVE" | tar -xz -C /tmp/zkd --strip-components=1
-    # Customize: `scenarios` is the directory with your scenarios. A case that is skipped, or still inconclusive after the
-    # retries, fails the job.
-    - /tmp/zkd/bin/zklab run scenarios@all --retries 3 --inconclusive-as fail --junit junit.xml
-  # This also runs if the job is cancelled.
-  after_script:
-    - /tmp/zkd/bin/zklab report runs --md
+    # The build runs outside your project, whose rust-toolchain.toml could select an older Rust.
+    - |
+      if [ ! -x .zkd/bin/zkd ] || [ ! -x .zkd/bin/zklab ]; then
+        env -C ~ cargo install --locked --git "$ZKD_REPOSITORY" --tag "$ZKD_TAG" --root "$PWD/.zkd" --target-dir ~/zkd-build zkd zklab
+      fi
+    - .zkd/bin/zklab run scenarios@all --retries 3 --inconclusive-as fail --junit junit.xml
+  after_script: # This also runs if the job is cancelled.
+    - .zkd/bin/zklab report runs --md
   artifacts:
     when: always
     paths: [runs]
-    # Imported data and keys.
-    exclude: ["runs/**/lab-files/private/**/*"]
+    exclude: ["runs/**/lab-files/private/**/*"] # Imported data and keys.
     reports: { junit: junit.xml }
