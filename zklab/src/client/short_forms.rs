@@ -29,6 +29,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time to wait for a server before also trying the next one.
 const NEXT_SERVER_DELAY: Duration = Duration::from_secs(1);
+/// Longest TTL, whose milliseconds fit into the 40 bits that a znode has for them.
+const TTL_MAX: Duration = Duration::from_millis((1 << 40) - 1);
 
 /// Runs `command` on the first server of the connection string `cluster` that accepts a session.
 pub(crate) fn run(
@@ -173,6 +175,8 @@ fn validate(command: &ClientCommand) -> Result<(), LabError> {
         "path has a relative component or an unsupported character"
     } else if ttl.is_some_and(|ttl| ttl.is_zero()) {
         "ttl is zero"
+    } else if ttl.is_some_and(|ttl| ttl > TTL_MAX) {
+        "ttl is longer than the 12725 days that a server can store"
     } else {
         return Ok(());
     };
@@ -218,7 +222,7 @@ async fn create(
     let created = session.call(op, |out| {
         request.encode(out);
         if let Some(ttl) = ttl {
-            out.long(i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX));
+            out.long(i64::try_from(ttl.as_millis().max(1)).unwrap_or(i64::MAX));
         }
     });
     let created = created.await;
@@ -415,6 +419,26 @@ mod tests {
             "create the parent first: zklab cli create /a"
         );
         assert_eq!(request_error("/a", &missing).cause, "/a does not exist");
+    }
+
+    #[test]
+    fn ttl_must_fit_into_a_znode() {
+        let tick = Duration::from_millis(1);
+        for (ttl, is_valid) in [
+            (Duration::ZERO, false),
+            (tick, true),
+            (TTL_MAX, true),
+            (TTL_MAX + tick, false),
+        ] {
+            let command = ClientCommand::Create {
+                path: "/a".to_owned(),
+                data: String::new(),
+                sequential: false,
+                container: false,
+                ttl: Some(ttl),
+            };
+            assert_eq!(validate(&command).is_ok(), is_valid, "{ttl:?}");
+        }
     }
 
     #[test]

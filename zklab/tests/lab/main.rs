@@ -23,6 +23,7 @@ mod owners;
 mod power;
 mod relay;
 mod scripts;
+mod short_forms;
 mod takeovers;
 mod targets;
 mod testing_api;

@@ -1,0 +1,27 @@
+//! Tests the commands that `zklab cli` runs itself.
+
+use serde_json::json;
+
+use crate::fixture::LabFixture;
+
+#[test]
+fn recursive_delete_stops_at_the_first_refusal() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1");
+    for path in ["/t", "/t/a", "/t/b", "/t/locked", "/t/locked/k"] {
+        lab.expect(0, &format!("cli create {path}"));
+    }
+
+    lab.expect(0, "cli setAcl /t/locked world:anyone:ra");
+    lab.expect(3, "cli delete -r /t");
+    assert_eq!(
+        lab.json("cli ls /t")["children"],
+        json!(["a", "b", "locked"])
+    );
+
+    lab.expect(0, "cli setAcl /t/locked world:anyone:cdrwa");
+    let text = lab.expect(0, "cli delete -r /t");
+    assert!(text.contains("5 znodes"), "{text}");
+    lab.expect(3, "cli stat /t");
+    lab.expect(0, "down");
+}
