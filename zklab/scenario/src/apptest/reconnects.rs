@@ -36,10 +36,11 @@ fn is_needed(case: &Case, test: Option<&AppTest>) -> bool {
             .all(|(key, _)| key != KEY)
 }
 
-/// Returns true for a fault that is not confined to applications or their requests.
+/// Returns true for a fault that is not confined to applications or their requests, and for a
+/// program, which can inject any fault.
 fn may_hit_leader(step: &PlannedStep) -> bool {
     let Some(fault) = step.fault() else {
-        return false;
+        return step.exec_command().is_some();
     };
     if fault.request.properties().is_undo || matches!(fault.request, FaultRequest::Client(_)) {
         return false;
@@ -91,9 +92,9 @@ mod tests {
             ..StepOptions::default()
         };
         let of_apps = "pause web; pause web for 300ms; kill web db; kill @web; kill owner /lock; \
-            isolate web style jam; expire app web; wait 1s; wait app web; heal; exec true";
+            isolate web style jam; expire app web; wait 1s; wait app web; heal";
         let of_servers = "pause leader; pause n1 for 300ms; kill leader@A; partition halves; \
-            cut web:n1; drop ACK; add";
+            cut web:n1; drop ACK; add; exec true";
 
         for (actions, expected) in [(of_apps, false), (of_servers, true)] {
             for action in actions.split("; ") {

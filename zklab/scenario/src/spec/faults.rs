@@ -135,7 +135,7 @@ fn validate_random_fault(
                 style: style.cloned(),
                 ..StepOptions::default()
             };
-            text.parse(&options, node_count)
+            text.parse_fault(&options, node_count)
                 .map_err(|error| error_at(&item, error))?;
         }
     }

@@ -2,7 +2,7 @@
 
 use zklab_base::error::LabError;
 use zklab_ensemble::fault::amount::Unit;
-use zklab_ensemble::fault::step::{self, StepOptions};
+use zklab_ensemble::fault::step::{self, ParsedStep, StepOptions};
 use zklab_ensemble::fault::syntax::to_step;
 
 use super::{Action, WAIT, WrittenAction};
@@ -12,9 +12,23 @@ impl WrittenAction {
     pub(crate) const WAIT_HINT: &str = "to wait for some time, write `do = \"wait 5s\"`; other \
         forms are `wait owner PATH` and `wait app NAME [LOCK]`";
 
-    /// Converts any spelling of an action to the one that a plan stores.
+    /// Converts any spelling of an action to the one that a plan stores. Only the key `exec` runs
+    /// a program.
     pub(crate) fn normalize(text: &str, apps: &[String]) -> Result<Self, LabError> {
-        to_step(text, apps).map(Self)
+        let written = Self(to_step(text, apps)?);
+        if written.command().is_some() {
+            written.parse_fault(&StepOptions::default(), u8::MAX)?;
+        }
+        Ok(written)
+    }
+
+    /// Like [`Self::parse`], for an action that must be a fault.
+    pub(crate) fn parse_fault(
+        &self,
+        options: &StepOptions,
+        last_node: u8,
+    ) -> Result<ParsedStep, LabError> {
+        step::parse(&self.0, options, last_node)
     }
 
     /// Parses the action with its step's options, for a lab whose highest node id is `last_node`.
@@ -27,7 +41,7 @@ impl WrittenAction {
             return parse_wait(arguments);
         }
 
-        let fault = step::parse(&self.0, options, last_node)?;
+        let fault = self.parse_fault(options, last_node)?;
         Ok(match words[..] {
             ["heal", "step", id] => Action::HealStep(id.to_owned()),
             _ => Action::Fault(Box::new(fault)),
@@ -57,5 +71,24 @@ fn parse_wait(arguments: &[&str]) -> Result<Action, LabError> {
             Ok(length_us) => Ok(Action::Wait(Some(length_us))),
             Err(why) => Err(LabError::usage(why).hint(WrittenAction::WAIT_HINT)),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::spec::Scenario;
+
+    #[test]
+    fn only_the_key_exec_runs_a_program_and_only_a_step_waits() {
+        for (table, is_valid) in [
+            ("step = [{ exec = 'true' }]", true),
+            ("step = [{ do = 'exec true' }]", false),
+            ("step = [{ do = 'wait 1s' }]", true),
+            ("fault = [{ kind = 'process', do = 'exec' }]", false),
+            ("fault = [{ kind = 'partition', do = 'wait 1s' }]", false),
+        ] {
+            let parsed = Scenario::parse("a.toml", &format!("duration = '1s'\n{table}"));
+            assert_eq!(parsed.is_ok(), is_valid, "{table}");
+        }
     }
 }
