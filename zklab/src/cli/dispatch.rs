@@ -1,5 +1,4 @@
-//! Parses the command line, dispatches to the subcommand and sets the exit code. Each group of
-//! subcommands has its own file.
+//! Parses the command line, dispatches to the subcommand and sets the exit code.
 
 use std::io::Write as _;
 use std::process::ExitCode;

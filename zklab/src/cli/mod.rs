@@ -1,4 +1,5 @@
-//! Definition of the command line, without behavior. Each group of commands has its own file.
+//! The list of all commands. Their arguments are in their features' directories, and `dispatch`
+//! runs them.
 
 pub(crate) mod complete;
 mod dispatch;

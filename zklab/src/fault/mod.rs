@@ -1,4 +1,4 @@
-//! Sends the request of a fault command, and prints its report.
+//! The fault commands: each sends its request, and prints the reply.
 
 pub(crate) mod kill_leader;
 pub(crate) mod output;

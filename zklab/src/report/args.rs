@@ -1,4 +1,4 @@
-//! Arguments of `zklab report` and `zklab watch`.
+//! Arguments of `zklab report`.
 
 use std::path::PathBuf;
 

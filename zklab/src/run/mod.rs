@@ -1,4 +1,7 @@
 //! `zklab run`: runs scenarios, each case in its own lab, and reports the results.
+//!
+//! `cases` generates the cases, `workers` passes each to `zklab_scenario::runner::run`, and
+//! `recorder` prints and saves the results. `again` and `chaos` run their cases in the same way.
 
 mod accept;
 pub(crate) mod again;

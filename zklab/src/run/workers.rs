@@ -9,7 +9,7 @@ use std::{fs, thread};
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext as _, LabError};
 use zklab_scenario::kubernetes::ClusterTarget;
-use zklab_scenario::runner::{self, Driver, RunLimits};
+use zklab_scenario::runner::{self, Driver, StopConditions};
 use zklab_scenario::{Case, CaseProgress, Place, RunRecord, Verdict};
 
 use super::queue::{CaseQueue, QueuedCase};
@@ -215,16 +215,16 @@ impl SharedQueue {
 
     fn run_attempt(&self, case: &Case) -> Result<RunRecord, LabError> {
         let round = self.round.as_ref();
-        let limits = match case.place {
+        let stop = match case.place {
             // A cluster has its own interrupt, which also cleans up.
-            Place::Cluster(_) => RunLimits::default(),
-            _ => RunLimits {
+            Place::Cluster(_) => StopConditions::default(),
+            _ => StopConditions {
                 repeat_command: round.map(|round| round.repeat_command.clone()),
                 deadline_us: round.and_then(|round| round.end_us),
                 is_interrupted: Some(interrupt::is_requested),
             },
         };
-        runner::run(case, Driver::Plan, &limits)
+        runner::run(case, Driver::Plan, &stop)
     }
 }
 

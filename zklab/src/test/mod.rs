@@ -14,7 +14,7 @@ use zklab_ensemble::node::secrets::HIDDEN;
 use zklab_scenario::apptest::service::ServiceChecks;
 use zklab_scenario::apptest::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
 use zklab_scenario::apptest::{self, AppTest, UserCommand};
-use zklab_scenario::runner::{self, Driver, RunLimits};
+use zklab_scenario::runner::{self, Driver, StopConditions};
 use zklab_scenario::{
     ApplicationSummary, Case, CaseProgress, Place, Plan, RunDir, ServerSelection, TestPolicy,
     Verdict, shell_join,
@@ -147,7 +147,7 @@ fn run_once(
     test: &AppTest,
 ) -> Result<Verdict, LabError> {
     output::print_start(out, case, test);
-    let record = runner::run(case, Driver::Test(test), &RunLimits::default());
+    let record = runner::run(case, Driver::Test(test), &StopConditions::default());
     target_lab::delete_workload_znodes(case);
     let record = record?;
 

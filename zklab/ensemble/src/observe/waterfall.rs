@@ -8,6 +8,21 @@ use zklab_base::id::NodeId;
 
 use crate::load::writers::{ClientImpact, WriterStats};
 
+/// Result of comparing a failover with its budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::Display)]
+#[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
+pub enum BudgetVerdict {
+    /// The failover met its budget.
+    Pass,
+    /// A host stall may explain why it did not.
+    Inconclusive,
+    /// The failover took longer than its budget.
+    #[serde(rename = "over budget")]
+    #[strum(serialize = "over budget")]
+    Exceeded,
+}
+
 /// Report of one leader failure and the re-election that followed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Reelection {
@@ -67,6 +82,6 @@ pub struct Reelection {
     pub election: Option<Box<ElectionRecord>>,
     /// Explanation of each skipped epoch, if the epoch increased by more than 1.
     pub failed_attempts: Vec<String>,
-    /// `pass`, `over budget`, or `inconclusive` if a stall of the host explains the excess.
-    pub verdict: String,
+    /// Whether the failover met its budget.
+    pub verdict: BudgetVerdict,
 }

@@ -30,7 +30,7 @@ use crate::fault::request::FaultRequest;
 use crate::fault::signal::{self, Termination};
 use crate::fault::timer::HealTimer;
 use crate::load::writers::{ContinuousWriters, ReadBack};
-use crate::observe::waterfall::Reelection;
+use crate::observe::waterfall::{BudgetVerdict, Reelection};
 
 /// Maximum time for all clients and servers to recover after the first client has.
 const ALL_CLIENTS_RECOVER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -107,7 +107,7 @@ pub async fn run(
 
 /// Returns the exit status of the most severe result, in the documented order of precedence.
 fn exit_status(kills: &[Reelection], read_back: &ReadBack, died: &[NodeId]) -> Exit {
-    let verdict_is = |verdict| kills.iter().any(|kill| kill.has_verdict(verdict));
+    let verdict_is = |verdict| kills.iter().any(|kill| kill.verdict == verdict);
     if !read_back.violations.is_empty() {
         Exit::Bug
     } else if !died.is_empty() {
@@ -298,7 +298,7 @@ async fn kill_once(
         notes,
         election,
         failed_attempts: waterfall::explain_failed_epochs(old_epoch, new_epoch, &events),
-        verdict: budget_verdict(request.budget_ms, pause_us, lost_us).to_string(),
+        verdict: budget_verdict(request.budget_ms, pause_us, lost_us),
     };
 
     if let Some(after_ms) = request.restart_after_ms {
@@ -402,34 +402,6 @@ async fn kill_node(
         wait: false,
     });
     lab.commands.record(&lab.ensemble, action, work).await
-}
-
-/// Typed value of [`Reelection::verdict`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BudgetVerdict {
-    /// The failover met its budget.
-    Pass,
-    /// A host stall may explain why it did not.
-    Inconclusive,
-    /// The failover took longer than its budget.
-    Exceeded,
-}
-
-impl std::fmt::Display for BudgetVerdict {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Pass => "pass",
-            Self::Inconclusive => "inconclusive",
-            Self::Exceeded => "over budget",
-        })
-    }
-}
-
-impl Reelection {
-    /// Returns true if this is the election's verdict.
-    pub fn has_verdict(&self, verdict: BudgetVerdict) -> bool {
-        self.verdict == verdict.to_string()
-    }
 }
 
 /// Compares a write pause with the budget. The result is inconclusive if a host stall can explain

@@ -609,7 +609,7 @@ impl Executor {
         changed.map_err(|failure| failure.cause)
     }
 
-    /// Sends the step's request to the supervisor, and retries transient failures for a limited
+    /// Sends the step's request to the lab or the cluster, and retries transient failures for a limited
     /// time.
     async fn send_with_retries(
         &self,

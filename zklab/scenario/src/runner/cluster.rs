@@ -89,7 +89,7 @@ impl Site for ClusterSite {
         self.cluster.failure()
     }
 
-    async fn confirm(&self) -> Result<(), LabError> {
+    async fn check_unchanged(&self) -> Result<(), LabError> {
         self.cluster.confirm().await
     }
 

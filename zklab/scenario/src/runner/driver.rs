@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use zklab_base::error::LabError;
 
-use super::limits::RunLimits;
+use super::stop::StopConditions;
 use crate::apptest::AppTest;
 use crate::apptest::command::{self, CommandOutcome};
 use crate::artifacts::RunDir;
@@ -27,12 +27,12 @@ impl<'a> Driver<'a> {
     pub(super) async fn drive(
         self,
         executor: &Arc<Executor>,
-        limits: &RunLimits,
+        stop: &StopConditions,
         run_dir: &RunDir,
     ) -> Result<Option<CommandOutcome>, LabError> {
         match self {
             Self::Plan => {
-                limits.limit(executor.run_plan()).await;
+                stop.limit(executor.run_plan()).await;
                 Ok(None)
             }
             Self::Test(test) => command::run_with_faults(executor, test, run_dir)

@@ -5,20 +5,20 @@
 
 mod cluster;
 mod driver;
-mod limits;
 mod local;
 mod recording;
 mod settle;
 mod site;
+mod stop;
 
 use zklab_base::error::{ErrorContext, LabError};
 
 use self::cluster::ClusterSite;
 pub use self::driver::Driver;
-pub use self::limits::RunLimits;
 use self::local::LocalSite;
 use self::recording::CaseRun;
 use self::site::Site;
+pub use self::stop::StopConditions;
 use crate::artifacts::record::RunRecord;
 use crate::case::{Case, Place};
 
@@ -27,9 +27,9 @@ use crate::case::{Case, Place};
 /// # Errors
 /// Fails if the run directory cannot be written or the user's command cannot be started. Failures
 /// of the lab or the cluster are reported in the verdict instead.
-pub fn run(case: &Case, driver: Driver<'_>, limits: &RunLimits) -> Result<RunRecord, LabError> {
+pub fn run(case: &Case, driver: Driver<'_>, stop: &StopConditions) -> Result<RunRecord, LabError> {
     let _activity = case.progress.begin("checking and saving the results");
-    let mut run = CaseRun::begin(case, driver, limits)?;
+    let mut run = CaseRun::begin(case, driver, stop)?;
 
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -50,18 +50,17 @@ pub fn run(case: &Case, driver: Driver<'_>, limits: &RunLimits) -> Result<RunRec
 
 /// The course of a case: prepare, drive, settle, save and judge.
 async fn run_at(mut site: impl Site, run: &mut CaseRun<'_>) -> Result<(), LabError> {
+    // A failure of a cluster ends the experiment at once.
     let failure = site.failure();
     let experiment = async {
         // Start the lab, the workload and the monitors.
         let stage = site.prepare(run).await?;
         // Inject the faults.
-        let outcome = run
-            .driver
-            .drive(&stage.executor, run.limits, &run.dir)
-            .await;
+        let outcome = run.driver.drive(&stage.executor, run.stop, &run.dir).await;
         // Heal them, wait for the servers to converge, and stop the workload.
         settle::settle(run, stage, outcome).await?;
-        site.confirm().await
+        // A cluster may have changed meanwhile.
+        site.check_unchanged().await
     };
     let result = tokio::select! {
         biased;
@@ -71,10 +70,11 @@ async fn run_at(mut site: impl Site, run: &mut CaseRun<'_>) -> Result<(), LabErr
 
     match result {
         Ok(()) => {
-            // Write what was observed to the run directory.
+            // Inspect the servers' files, and write the events and the logs to the run directory.
             let facts = site.save(run).await?;
-            // Compute the verdict from that directory alone.
+            // Add `facts.json`, and have `verdict::compute` judge the saved files.
             run.judge(facts)?;
+            // Keep the evidence of a failure, and stop a lab that the case has started.
             site.tear_down(run).await
         }
         Err(error) => site.abort(run, error).await,

@@ -8,7 +8,7 @@ use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_check::Rule;
 
 use super::driver::Driver;
-use super::limits::RunLimits;
+use super::stop::StopConditions;
 use crate::artifacts::availability::{self, Availability};
 use crate::artifacts::facts::{self, LabPlace, RunFacts, RunSetup};
 use crate::artifacts::record::RunRecord;
@@ -25,7 +25,7 @@ use crate::verdict;
 pub(super) struct CaseRun<'a> {
     pub(super) case: &'a Case,
     pub(super) driver: Driver<'a>,
-    pub(super) limits: &'a RunLimits,
+    pub(super) stop: &'a StopConditions,
     pub(super) dir: RunDir,
     pub(super) record: RunRecord,
     /// When the case started, on the monotonic clock.
@@ -37,7 +37,7 @@ impl<'a> CaseRun<'a> {
     pub(super) fn begin(
         case: &'a Case,
         driver: Driver<'a>,
-        limits: &'a RunLimits,
+        stop: &'a StopConditions,
     ) -> Result<Self, LabError> {
         let _activity = case.progress.begin("starting the lab");
         let dir = RunDir::create(&case.folder)?;
@@ -50,14 +50,14 @@ impl<'a> CaseRun<'a> {
             record.repro.clone_from(&test.command.again);
             record.shrink.clear();
         }
-        if let Some(command) = &limits.repeat_command {
+        if let Some(command) = &stop.repeat_command {
             record.repro.clone_from(command);
         }
 
         Ok(Self {
             case,
             driver,
-            limits,
+            stop,
             dir,
             record,
             start_us,

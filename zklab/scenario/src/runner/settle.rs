@@ -59,12 +59,12 @@ pub(super) async fn settle(
 
     let is_cut_short = outcome.is_err() || command.is_some_and(|command| command.is_interrupted);
     let finished = match (!is_cut_short).then_some(finish) {
-        Some(finish) => run.limits.limit(finish).await,
+        Some(finish) => run.stop.limit(finish).await,
         None => None,
     };
     if finished.is_none() {
         abort_load(executor, load_task).await;
-        executor.records().facts.cut_short_by = Some(run.limits.early_end());
+        executor.records().facts.cut_short_by = Some(run.stop.early_end());
     }
 
     // Wait until the task has released its reference to the executor.

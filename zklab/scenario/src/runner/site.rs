@@ -22,7 +22,7 @@ pub(super) trait Site: Sized {
     }
 
     /// Checks that nothing but the case has changed the site.
-    async fn confirm(&self) -> Result<(), LabError> {
+    async fn check_unchanged(&self) -> Result<(), LabError> {
         Ok(())
     }
 

@@ -10,8 +10,8 @@ use zklab_account::join_names;
 use zklab_base::error::{Exit, LabError};
 use zklab_base::time_text::format_ms;
 use zklab_ensemble::cluster::status::{NodeState, Status};
+use zklab_ensemble::observe::waterfall::BudgetVerdict;
 use zklab_ensemble::supervisor::client::{Connection, InterimMessage};
-use zklab_ensemble::supervisor::kill_leader::BudgetVerdict;
 use zklab_ensemble::supervisor::lab_dir::RuntimeDir;
 use zklab_ensemble::supervisor::protocol::{
     KillLeaderRequest, KillReport, ProgressMessage, Request,
@@ -154,7 +154,7 @@ fn print_over_budget(context: &Context, report: &KillReport, budget_ms: f64) {
     let Some(longest) = longest else { return };
 
     let why = match report.exit {
-        Exit::Inconclusive if longest.has_verdict(BudgetVerdict::Inconclusive) => format!(
+        Exit::Inconclusive if longest.verdict == BudgetVerdict::Inconclusive => format!(
             "; host stalls of up to {} can explain the excess, so the result is inconclusive",
             format_ms(longest.host_stall_max_ms)
         ),

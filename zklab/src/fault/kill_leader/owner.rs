@@ -20,7 +20,8 @@ use zklab_ensemble::fault::process::{KillRequest, StartRequest};
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::fault::takeover::Takeover;
 use zklab_ensemble::observe::stall::LostTime;
-use zklab_ensemble::supervisor::kill_leader::{BudgetVerdict, budget_verdict};
+use zklab_ensemble::observe::waterfall::BudgetVerdict;
+use zklab_ensemble::supervisor::kill_leader::budget_verdict;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 
 use super::args::KillLeaderArgs;

@@ -1,4 +1,4 @@
-//! Arguments of `wait`, `env`, `logs`, `events`, `load` and `check`.
+//! Arguments of `wait`, `env`, `logs` and `events`.
 
 use std::time::Duration;
 

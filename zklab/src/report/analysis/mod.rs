@@ -1,6 +1,6 @@
 //! Analyzes a recorded run: its timeline, and the cause of a violation.
 //!
-//! Nothing here renders output; `report` does that.
+//! Nothing here renders output.
 
 mod history_entry;
 pub(crate) mod owners;

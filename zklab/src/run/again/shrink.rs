@@ -11,7 +11,7 @@ use std::{fs, thread};
 use serde_json::json;
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 use zklab_scenario::plan::shrink as smaller;
-use zklab_scenario::runner::{self, Driver, RunLimits};
+use zklab_scenario::runner::{self, Driver, StopConditions};
 use zklab_scenario::{Plan, RunDir, RunRecord, ServerSelection, Verdict, shell_path};
 
 use super::case;
@@ -193,7 +193,7 @@ impl<'a> Shrinker<'a> {
         dir.clone_into(&mut case.folder);
         let own = case.clone();
         let attempt = thread::Builder::new()
-            .spawn(move || runner::run(&own, Driver::Plan, &RunLimits::default()))
+            .spawn(move || runner::run(&own, Driver::Plan, &StopConditions::default()))
             .ok()?;
         while !attempt.is_finished() {
             // The lab stops when this process exits.

@@ -25,7 +25,7 @@ pub(super) async fn start(
     scratch: &ScratchDir,
 ) -> Stage {
     let plan = &run.case.plan;
-    let limits = run.limits;
+    let stop = run.stop;
     let routes = ClientRoutes {
         plan,
         info,
@@ -43,7 +43,7 @@ pub(super) async fn start(
 
     let handle = LoadHandle::default();
     let load = start_load(run, &lab, &routes, &handle);
-    limits.limit(wait_for_setup(&handle, load.as_ref())).await;
+    stop.limit(wait_for_setup(&handle, load.as_ref())).await;
 
     let mut programs = ProgramRunner::new(info, run.dir.path());
     scratch.pass_to_programs(&mut programs);
@@ -61,11 +61,9 @@ pub(super) async fn start(
     let addresses = routes.monitor_addresses().unwrap_or_default();
     executor.addresses = executor.lab.nodes.iter().copied().zip(addresses).collect();
 
-    limits
-        .limit(wait_for_first_writes(&executor.load, load.as_ref()))
+    stop.limit(wait_for_first_writes(&executor.load, load.as_ref()))
         .await;
-    limits
-        .limit(executor.start_monitors(routes.do_monitors_share_faults()))
+    stop.limit(executor.start_monitors(routes.do_monitors_share_faults()))
         .await;
     let canaries = canaries::start_canaries(&executor, info).await;
     executor.begin_us = executor.lab.timeline_now_us();

@@ -68,7 +68,7 @@ impl LocalSite {
         scratch.pass_to_apps(&mut request);
         reconnects::configure(case, run.driver.test(), &mut request);
         full_disks::configure(case, &mut request);
-        run.limits.limit_startup(&mut request);
+        run.stop.limit_startup(&mut request);
         // The elections for `lab.leader` must not disturb the applications.
         request.defers_apps = case.plan.lab.setup.leader.is_some();
         request.compares_import = true;
@@ -158,7 +158,7 @@ impl Site for LocalSite {
             rotation::remove_rule_events(&mut events);
         }
 
-        // The data checks kill the servers, which would fill the applications' output with errors.
+        // The data checks kill a new lab's servers, which would fill the applications' output with errors.
         apps::save_logs_and_record_crashes(executor, info, &run.dir, &events)?;
         let mut facts = executor.current_facts().await;
         data_checks::record(executor, &run.dir, &self.nodes, &events, &mut facts).await;
@@ -206,8 +206,8 @@ impl Site for LocalSite {
             return Err(error);
         }
 
-        if run.limits.is_over() && error.exit != Exit::NodeDied {
-            verdict::mark_unfinished(&mut run.record, run.limits.early_end());
+        if run.stop.is_over() && error.exit != Exit::NodeDied {
+            verdict::mark_unfinished(&mut run.record, run.stop.early_end());
             return Ok(());
         }
         // Only the supervisor detects some invalid options, such as corrupt data in `--from`.
@@ -228,7 +228,7 @@ impl Site for LocalSite {
 async fn set_up_new_lab(run: &CaseRun<'_>, lab: &Lab) -> [(&'static str, Result<(), LabError>); 3] {
     let plan = &run.case.plan;
     let election = initial_leader::elect(lab, plan.lab.setup.leader);
-    let elected = run.limits.limit(election).await.unwrap_or(Ok(()));
+    let elected = run.stop.limit(election).await.unwrap_or(Ok(()));
     let started = apps::start_deferred(lab, plan).await;
     let written_back = match plan.intercept_mode() {
         InterceptMode::No => Ok(()),
@@ -241,7 +241,7 @@ async fn set_up_new_lab(run: &CaseRun<'_>, lab: &Lab) -> [(&'static str, Result<
     ]
 }
 
-/// Stops the lab and kills the processes that step programs left running.
+/// Kills the processes that step programs left running, and stops the lab if it is the case's own.
 async fn stop_lab(executor: Arc<Executor>) -> Result<(), LabError> {
     // Processes that the user's test command leaves behind, such as a build daemon, keep running.
     if executor.plan.has_commands() {

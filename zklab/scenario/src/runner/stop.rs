@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// What a case has recorded until an early end is checked. If that shows no failure, its verdict is
 /// `Interrupted`, or `Inconclusive` after the deadline.
 #[derive(Debug, Default)]
-pub struct RunLimits {
+pub struct StopConditions {
     /// The command that repeats the case, if it is not the case's own.
     pub repeat_command: Option<String>,
     /// Deadline on the monotonic clock.
@@ -24,7 +24,7 @@ pub struct RunLimits {
     pub is_interrupted: Option<fn() -> bool>,
 }
 
-impl RunLimits {
+impl StopConditions {
     fn is_past_deadline(&self) -> bool {
         self.deadline_us.is_some_and(|us| now_us() >= us)
     }
