@@ -4,6 +4,7 @@ mod failure;
 mod saved_run;
 mod shrink;
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
@@ -11,7 +12,8 @@ use zklab_ensemble::fault::step::StepOptions;
 use zklab_net::links::NetKind;
 use zklab_scenario::artifacts::record::ScheduleLine;
 use zklab_scenario::artifacts::summary::Summary;
-use zklab_scenario::plan::PlannedStep;
+use zklab_scenario::plan::{PlannedStep, StepTrigger};
+use zklab_scenario::spec::action::Action;
 use zklab_scenario::{Case, CaseProgress, Place, Plan, RunDir, ServerSelection};
 
 use self::failure::FailureIdentity;
@@ -25,6 +27,7 @@ use super::{
     run_queue,
 };
 use crate::context::Context;
+use crate::output::Printer;
 
 /// A longer host stall can excuse a missed expectation.
 pub(crate) const STALL_LIMIT_US: u64 = 100_000;
@@ -62,7 +65,7 @@ pub(crate) fn replay(context: &Context, args: &ReplayArgs) -> Result<Exit, LabEr
     let servers = saved.prepare(context, args.tries > 1)?;
     let mut plan = saved.plan.clone();
     if args.as_it_happened {
-        plan.steps = recorded_steps(context, &args.run, &plan)?;
+        plan.steps = recorded_steps(&context.out, &args.run, &plan)?;
     }
 
     let attempt = case(plan, servers, saved.net)?;
@@ -133,11 +136,7 @@ fn compare_attempts(
 }
 
 /// Returns the steps that a run actually executed, at their recorded times.
-fn recorded_steps(
-    context: &Context,
-    dir: &Path,
-    plan: &Plan,
-) -> Result<Vec<PlannedStep>, LabError> {
+fn recorded_steps(out: &Printer, dir: &Path, plan: &Plan) -> Result<Vec<PlannedStep>, LabError> {
     let file = dir.join("schedule.ndjson");
     let cannot = || format!("cannot read {}", file.display());
     let text = std::fs::read_to_string(&file).doing(cannot)?;
@@ -149,25 +148,68 @@ fn recorded_steps(
     let first = done.clone().map(|line| line.t_us).min().unwrap_or(0);
 
     let mut steps = Vec::new();
+    let mut new_ids = HashMap::new();
     for (index, line) in done.enumerate() {
-        let written = match plan.steps.iter().find(|step| step.id == line.step) {
-            Some(step) => step.written.complete_recorded(&line.resolved),
-            None => line.resolved.clone(),
+        let id = format!("{}@{}", line.step, index + 1);
+        new_ids.insert(&line.step, id.clone());
+
+        let planned = plan.steps.iter().find(|step| step.id == line.step);
+        // Steps that ran close together can change places, and their faults then have other ids.
+        let healed = planned.and_then(|step| match &step.action {
+            Action::HealStep(other) => new_ids.get(other),
+            _ => None,
+        });
+        let written = match (healed, planned) {
+            (Some(other), _) => format!("heal step {other}").into(),
+            (None, Some(step)) => step.written.complete_recorded(&line.resolved),
+            (None, None) => line.resolved.clone(),
         };
         let options = StepOptions {
             apps: plan.lab.setup.app_names(),
             ..StepOptions::default()
         };
 
-        match PlannedStep::parse(format!("{}@{}", line.step, index + 1), written, options) {
+        match PlannedStep::parse(id, written, options) {
             Ok(step) => steps.push(PlannedStep {
                 // Give the clients 200 ms before the first step.
                 at_us: Some(line.t_us - first + 200_000),
+                after: healed.map(|other| StepTrigger::Step(other.clone(), 0)),
                 optional: true,
                 ..step
             }),
-            Err(error) => context.out.warn(&format!("not replayed: {}", error.cause)),
+            Err(error) => out.warn(&format!("not replayed: {}", error.cause)),
         }
     }
     Ok(steps)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use zklab_ensemble::supervisor::protocol::HexSeed;
+    use zklab_scenario::Scenario;
+
+    use super::*;
+
+    #[test]
+    fn recorded_heal_follows_the_step_that_it_heals() {
+        let text = "step = [{ id = 'cut', do = 'isolate leader' }, { do = 'heal step cut' }]";
+        let scenario = Scenario::parse("a.toml", text).unwrap();
+        let plan = Plan::from_scenario(&scenario, HexSeed(1)).unwrap();
+
+        let dir = tempfile::tempdir().unwrap();
+        let lines = [("cut", "isolate n3"), ("s2", "heal f7")].map(|(step, action)| {
+            json!({"t_us": 5, "step": step, "do": action, "resolved": action, "ok": true, "text": ""})
+                .to_string()
+        });
+        std::fs::write(dir.path().join("schedule.ndjson"), lines.join("\n")).unwrap();
+
+        let out = Printer::new(false, true, false, false, None);
+        let steps = recorded_steps(&out, dir.path(), &plan).unwrap();
+        assert_eq!(steps[1].action, Action::HealStep(steps[0].id.clone()));
+        assert_eq!(
+            steps[1].after,
+            Some(StepTrigger::Step(steps[0].id.clone(), 0))
+        );
+    }
 }
