@@ -6,8 +6,11 @@ use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{MultiHeader, PathVersionRequest};
 use zklab_net::probe::session::{Session, SessionError};
 
-/// Number of deletes per `multi`, chosen to stay below the servers' request size limit.
-const BATCH_SIZE: usize = 500;
+/// Size of the deletes in one `multi`. It is far below any usual `jute.maxbuffer`, because a server
+/// closes the connection of a larger request.
+const BATCH_BYTES: usize = 4096;
+/// Size of a delete in a `multi`, without its path.
+const DELETE_BYTES: usize = 17;
 
 /// Deletes `path` recursively and returns the number of znodes.
 pub(super) async fn delete_tree(session: &mut Session, path: &str) -> Result<usize, SessionError> {
@@ -26,12 +29,31 @@ pub(super) async fn delete_tree(session: &mut Session, path: &str) -> Result<usi
     }
 
     paths.reverse();
-    for batch in paths.chunks(BATCH_SIZE) {
+    for batch in batches(&paths) {
         if !delete_at_once(session, batch).await? {
             delete_each(session, batch).await?;
         }
     }
     Ok(paths.len())
+}
+
+/// Splits the paths into batches of at most [`BATCH_BYTES`]. A longer path is a batch by itself.
+fn batches(paths: &[String]) -> Vec<&[String]> {
+    let mut batches = Vec::new();
+    let mut start = 0;
+    let mut bytes = 0;
+    for (index, path) in paths.iter().enumerate() {
+        let size = DELETE_BYTES + path.len();
+        if index > start && bytes + size > BATCH_BYTES {
+            batches.push(&paths[start..index]);
+            start = index;
+            bytes = 0;
+        }
+        bytes += size;
+    }
+
+    batches.push(&paths[start..]);
+    batches
 }
 
 /// Deletes all of the znodes or none, and returns true if it has deleted them.
@@ -71,4 +93,23 @@ async fn delete_each(session: &mut Session, paths: &[String]) -> Result<(), Sess
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_ends_before_it_would_exceed_its_size() {
+        let half = BATCH_BYTES / 2 - DELETE_BYTES;
+        for (lengths, expected) in [
+            (vec![half, half, 1], vec![2, 1]),
+            (vec![half, half + 1, 1], vec![1, 2]),
+            (vec![BATCH_BYTES, 1, BATCH_BYTES], vec![1, 1, 1]),
+        ] {
+            let paths = Vec::from_iter(lengths.iter().map(|length| "a".repeat(*length)));
+            let counts = Vec::from_iter(batches(&paths).iter().map(|batch| batch.len()));
+            assert_eq!(counts, expected, "{lengths:?}");
+        }
+    }
 }

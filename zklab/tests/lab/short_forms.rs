@@ -25,3 +25,18 @@ fn recursive_delete_stops_at_the_first_refusal() {
     lab.expect(3, "cli stat /t");
     lab.expect(0, "down");
 }
+
+#[test]
+fn recursive_delete_stays_below_a_small_request_limit() {
+    let lab = LabFixture::new();
+    lab.expect(0, "up --nodes 1 --set jute.maxbuffer=8192");
+    let parent = format!("/{}", "p".repeat(1000));
+    lab.expect(0, &format!("cli create {parent}"));
+    for child in 0..12 {
+        lab.expect(0, &format!("cli create {parent}/{child}"));
+    }
+
+    let text = lab.expect(0, &format!("cli delete -r {parent}"));
+    assert!(text.contains("13 znodes"), "{text}");
+    lab.expect(0, "down");
+}
