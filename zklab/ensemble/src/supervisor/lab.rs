@@ -61,7 +61,7 @@ pub(super) enum DataRemoval {
 }
 
 impl DataRemoval {
-    /// Converts the fields of [`Request::Down`].
+    /// Converts the fields of `Request::Down`.
     pub(super) fn requested(keep_data: bool, is_named_by_user: bool) -> Self {
         match (keep_data, is_named_by_user) {
             (true, _) => Self::Nothing,
