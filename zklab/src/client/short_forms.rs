@@ -169,6 +169,8 @@ fn validate(command: &ClientCommand) -> Result<(), LabError> {
         "path must start with '/'"
     } else if full_path.len() > 1 && full_path.ends_with('/') {
         "path must not end with '/'"
+    } else if full_path == "/" && matches!(command, ClientCommand::Create { .. }) {
+        "the root cannot be created"
     } else if path.contains("//") {
         "empty node is not allowed in path"
     } else if !zkd_proto::path::is_valid(&full_path) {
@@ -445,6 +447,8 @@ mod tests {
     fn only_a_sequential_path_may_end_with_a_slash() {
         for (path, sequential, is_valid) in [
             ("/a", false, true),
+            ("/", false, false),
+            ("/", true, true),
             ("/a/", false, false),
             ("/a/", true, true),
             ("a", false, false),
