@@ -54,7 +54,8 @@ pub(crate) fn run(context: &mut Context, args: CliArgs) -> Result<Exit, LabError
 
 /// Applies the options of zklab that follow the client's command, and returns the other words.
 fn take_global_options(context: &mut Context, words: Vec<String>) -> Vec<String> {
-    let (mut words, mut others) = (words.into_iter(), Vec::new());
+    let mut words = words.into_iter();
+    let mut others = Vec::new();
     while let Some(word) = words.next() {
         match word.as_str() {
             "--json" => context.out.json = true,

@@ -97,7 +97,8 @@ fn report_running_lab(context: &Context, args: &ReportArgs) -> Result<Exit, LabE
         let default = dir.join(format!("lab-{}.html", context.lab));
         let file = paths.single_report_file.unwrap_or(default);
         run::write(&file, &page(&lab))?;
-        let (run, file) = (&lab.run, file.display().to_string());
+        let run = &lab.run;
+        let file = file.display().to_string();
         out.json(&json!({
             "v": 1, "cmd": "report", "lab": context.lab, "html": file, "account": run.account,
             "timeline": account::timeline_json(run),

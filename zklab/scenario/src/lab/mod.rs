@@ -75,8 +75,10 @@ impl Lab {
     /// Fails if the lab cannot be started, or its own clients may not write.
     pub(crate) fn up(request: UpRequest, progress: &CaseProgress) -> Result<Self, LabError> {
         let root = RuntimeDir::open()?;
-        let (name, net, start_us) = (request.name.clone(), request.lab.net, request.asked_us);
-        let mut lease = Connection::launch(net)?;
+        let name = request.name.clone();
+        let start_us = request.asked_us;
+
+        let mut lease = Connection::launch(request.lab.net)?;
         let report: UpReport = lease
             .call(
                 &Request::Up(Box::new(request)),

@@ -384,6 +384,9 @@ fn tally(state: &SceneState<'_>, phase: Phase) -> Vec<(String, Vec<NodeId>)> {
 
 /// Returns true if a server is joining another leader than this one.
 fn has_successor(state: &SceneState<'_>, leader: NodeId) -> bool {
-    let mut joining = (state.servers.values()).filter(|one| one.stage < Progress::Serving);
+    let mut joining = state
+        .servers
+        .values()
+        .filter(|server| server.stage < Progress::Serving);
     joining.any(|one| one.leader.is_some_and(|other| other != leader))
 }

@@ -22,7 +22,10 @@ pub(super) struct Step<'e> {
 
 impl Step<'_> {
     pub(super) fn actors(&self) -> BTreeSet<NodeId> {
-        self.actions.iter().filter_map(|one| one.actor).collect()
+        self.actions
+            .iter()
+            .filter_map(|action| action.actor)
+            .collect()
     }
 }
 

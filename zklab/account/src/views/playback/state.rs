@@ -234,7 +234,7 @@ impl<'e> SceneState<'e> {
     /// Returns true if the server has established an epoch, and was not seen to give it up.
     pub(super) fn is_leading(&self, id: NodeId) -> bool {
         let server = self.servers.get(&id);
-        server.is_some_and(|one| one.leader == Some(id) && one.stage == Progress::Serving)
+        server.is_some_and(|server| server.leader == Some(id) && server.stage == Progress::Serving)
     }
 
     /// Returns the leader of the newest established epoch.
@@ -248,7 +248,8 @@ impl<'e> SceneState<'e> {
     }
 
     pub(super) fn is_running(&self, id: NodeId) -> bool {
-        (self.servers.get(&id)).is_some_and(|one| !matches!(one.stage, Progress::Down(_)))
+        let server = self.servers.get(&id);
+        server.is_some_and(|server| !matches!(server.stage, Progress::Down(_)))
     }
 
     pub(super) fn active_faults(&self) -> impl Iterator<Item = &FaultDetails> {
