@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::{ClientWait, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
+use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_base::exit_reason::ExitReason;
 use zklab_base::id::{NodeId, VotingRole};
 
@@ -62,8 +62,6 @@ pub struct AccountBuilder {
     open_pause_us: Option<Range<u64>>,
     /// Whether the lab's own clients wrote throughout.
     has_workload: bool,
-    /// The sentences that say whose waits were not measured.
-    unmeasured_notes: BTreeSet<String>,
 }
 
 impl AccountBuilder {
@@ -111,6 +109,7 @@ impl AccountBuilder {
     pub fn observe(&mut self, event: &LabEvent) {
         let t_us = event.t_us;
         self.keep_for_applications(event);
+        self.waits.observe(event);
 
         let was_running = event.node.is_some_and(|node| self.state.is_running(node));
         let was_serving = (event.node).is_some_and(|node| self.state.claims_to_serve(node));
@@ -124,11 +123,6 @@ impl AccountBuilder {
         match &event.kind {
             LabEventKind::LabStarted { settings, .. } => self.settings = Some(settings.clone()),
             LabEventKind::EpochBumped { from, to } => self.on_new_epoch(t_us, *from, *to),
-            LabEventKind::WritePause { took_us } => {
-                (self.waits).add_write_pause(t_us.saturating_sub(*took_us)..t_us);
-            }
-            _ if let Some(wait) = ClientWait::of_event(event) => self.waits.add_wait(wait),
-            LabEventKind::WaitsUnmeasured { why } => _ = self.unmeasured_notes.insert(why.clone()),
             LabEventKind::LinkSilent { silent_us, .. } => {
                 self.last_contact_us = Some(t_us.saturating_sub(*silent_us));
             }
@@ -636,11 +630,13 @@ impl AccountBuilder {
         let is_recorded = self.settings.is_some();
         let mut account = Account {
             v: Account::VERSION,
-            has_waits: is_recorded && self.unmeasured_notes.is_empty(),
+            has_waits: is_recorded && self.waits.unmeasured.is_empty(),
             has_workload: self.has_workload,
             is_write_pending: longest_pause_us.is_some() && longest_pause_us == self.open_pause_us,
             longest_write_pause_us: longest_pause_us,
-            notes: self.unmeasured_notes.iter().cloned().collect(),
+            notes: self.waits.unmeasured.iter().cloned().collect(),
+            clients: self.waits.clients.iter().cloned().collect(),
+            lost_sessions: self.waits.lost_sessions_since(period.start),
             settings: self.settings.clone(),
             first_leader,
             incidents,

@@ -5,7 +5,7 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use zkd_proto::event::SyncMode;
 use zklab_base::event::election::{CatchUp, Criterion, ElectionRecord};
-use zklab_base::event::{ClientWait, HexZxid};
+use zklab_base::event::{ClientWait, HexZxid, LostSession};
 use zklab_base::id::NodeId;
 
 /// What happened in a lab during some period.
@@ -31,6 +31,10 @@ pub struct Account {
     pub waits: Vec<ClientWait>,
     /// Each server's longest wait of those that had not ended at the end of the period.
     pub pending_waits: Vec<ClientWait>,
+    /// The names of the clients that have had a session, at any time since the start of the lab.
+    pub clients: Vec<String>,
+    /// The sessions that clients have lost, in time order.
+    pub lost_sessions: Vec<LostSession>,
     /// Whether the lab's own clients wrote throughout the period, as they do in a run.
     pub has_workload: bool,
     /// The longest write pause.
@@ -281,6 +285,17 @@ impl Account {
     pub fn convergence_period(&self) -> Option<Range<u64>> {
         let healed_us = self.healed_us?;
         Some(healed_us..self.convergence_us.map_or(self.end_us, |us| healed_us + us))
+    }
+
+    /// Returns the longest wait of any client, whether or not it has ended.
+    pub fn longest_wait(&self) -> Option<&ClientWait> {
+        let waits = self.waits.iter().chain(&self.pending_waits);
+        waits.max_by_key(|wait| wait.length_us())
+    }
+
+    /// Returns true if a client may have waited longer than [`Self::longest_wait`].
+    pub fn is_wait_lower_bound(&self) -> bool {
+        !self.has_waits || self.waits.iter().any(|wait| wait.is_lower_bound)
     }
 
     /// Returns the steps of all incidents, in time order.

@@ -301,7 +301,17 @@ pub(crate) fn describe(kind: &LabEventKind) -> String {
         K::LabStarted { settings, .. } => settings.join(" "),
         K::LinksCut { links } if links.is_empty() => "no link is cut".to_owned(),
         K::LinksCut { links } => links.join(" "),
-        K::WritePause { took_us } | K::ClientWaited { took_us } => format_duration(*took_us),
+        K::WritePause { took_us } => format_duration(*took_us),
+        K::FirstSession { client } => client.clone(),
+        K::ClientWaited {
+            took_us,
+            client,
+            is_lower_bound,
+        } => describe_wait(client, *took_us, *is_lower_bound),
+        K::SessionLost {
+            session, client, ..
+        }
+        | K::SessionResumed { session, client } => format!("{session} of {client}"),
         K::WaitsUnmeasured { why } => why.clone(),
         K::ServerWarning { text, .. } => text.clone(),
         K::LinkSilent { leader, silent_us } => format!(
@@ -312,6 +322,12 @@ pub(crate) fn describe(kind: &LabEventKind) -> String {
         K::NodeRemoving { has_failed: false } => "the removal has started".to_owned(),
         K::NodeRemoving { has_failed: true } => "the removal has failed".to_owned(),
     }
+}
+
+fn describe_wait(client: &str, took_us: u64, is_lower_bound: bool) -> String {
+    let bound = if is_lower_bound { "at least " } else { "" };
+    let text = format!("{client} {bound}{}", format_duration(took_us));
+    text.trim_start().to_owned()
 }
 
 fn describe_fault_toggle(id: &str, on: bool) -> String {

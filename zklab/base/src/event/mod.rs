@@ -22,7 +22,7 @@ use self::election::ElectionRecord;
 pub use self::fault_kind::FaultKind;
 use self::fault_outcome::FaultOutcome;
 use self::owner::OwnerChange;
-pub use self::wait::ClientWait;
+pub use self::wait::{ClientWait, LostSession, WORKLOAD_CLIENT};
 use crate::id::{NodeId, VotingRole};
 
 /// Origin of an event.
@@ -508,11 +508,43 @@ pub enum LabEventKind {
         /// Length of the pause.
         took_us: u64,
     },
-    /// The longest of the waits of a server's clients that have just ended.
+    /// A client of this name has a session for the first time.
+    #[serde(rename = "client.first_session")]
+    FirstSession {
+        /// The client's application or program.
+        client: String,
+    },
+    /// The longest of the waits that have just ended, among a server's clients of one name.
     #[serde(rename = "client.wait")]
     ClientWaited {
         /// Length of the wait.
         took_us: u64,
+        /// The client's application or program. It is empty in a run that did not record it.
+        #[serde(default)]
+        client: String,
+        /// Whether the client may have waited longer than the lab could observe.
+        #[serde(default)]
+        is_lower_bound: bool,
+    },
+    /// A client has lost its session.
+    #[serde(rename = "session.lost")]
+    SessionLost {
+        /// The session id, such as `0x100000a3f2c0001`.
+        session: String,
+        /// The client's application or program.
+        client: String,
+        /// Time since the session's last response.
+        silent_us: u64,
+        /// The negotiated session timeout.
+        timeout_us: u64,
+    },
+    /// A session that was reported as lost is served again, which cancels that report.
+    #[serde(rename = "session.resumed")]
+    SessionResumed {
+        /// The session id.
+        session: String,
+        /// The client's application or program.
+        client: String,
     },
     /// The lab cannot measure the waits of some clients.
     #[serde(rename = "client.unmeasured")]

@@ -58,9 +58,15 @@ impl Ensemble {
 
         for wait in links.waits().take_ended() {
             let changed_us = live.changed_us;
-            if live.waits.admit(self.on_event_timeline(wait), changed_us) {
-                let took_us = wait.length_us();
-                let kind = LabEventKind::ClientWaited { took_us };
+            if live
+                .waits
+                .admit(self.on_event_timeline(wait.clone()), changed_us)
+            {
+                let kind = LabEventKind::ClientWaited {
+                    took_us: wait.length_us(),
+                    client: wait.client,
+                    is_lower_bound: wait.is_lower_bound,
+                };
                 (self.event_log).push(wait.to_us, Some(wait.node), EventSource::Client, kind);
             }
         }
@@ -98,9 +104,9 @@ impl Ensemble {
 
     fn on_event_timeline(&self, wait: ClientWait) -> ClientWait {
         ClientWait {
-            node: wait.node,
             from_us: self.event_log.since_start(wait.from_us),
             to_us: self.event_log.since_start(wait.to_us),
+            ..wait
         }
     }
 
@@ -122,6 +128,8 @@ mod tests {
             node: NodeId(node),
             from_us: to_us - length_us,
             to_us,
+            client: String::new(),
+            is_lower_bound: false,
         };
         for (second, changed_us, is_admitted) in [
             (wait(1, 100, 1001), 999, false),
@@ -134,7 +142,7 @@ mod tests {
             let mut recorded = RecordedWaits::default();
             assert!(recorded.admit(wait(1, 100, 1000), 0));
             assert_eq!(
-                recorded.admit(second, changed_us),
+                recorded.admit(second.clone(), changed_us),
                 is_admitted,
                 "{second:?}"
             );

@@ -57,6 +57,8 @@ impl WaitStart {
             node: self.node,
             from_us: self.at_us,
             to_us: to_us.max(self.at_us),
+            client: String::new(),
+            is_lower_bound: false,
         }
     }
 }
@@ -305,7 +307,7 @@ fn keep_longest(longest: &mut BTreeMap<NodeId, ClientWait>, wait: ClientWait) {
         return;
     }
 
-    let known = longest.entry(wait.node).or_insert(wait);
+    let known = longest.entry(wait.node).or_insert(wait.clone());
     if wait.length_us() > known.length_us() {
         *known = wait;
     }
