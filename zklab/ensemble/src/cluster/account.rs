@@ -119,7 +119,6 @@ impl Ensemble {
 
         let mut account = live.builder.account(period);
         account.pending_waits = pending_waits;
-        account.notes.extend(self.lost_sessions_note());
         account.set_init_limits(|node, t_us| {
             ServerStart::init_limit_us(&starts, node, self.start_us + t_us)
         });

@@ -1,7 +1,10 @@
-//! Records the waits that the network measures as events of the lab.
+//! Records the waits and the lost sessions that the network measures as events of the lab.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 use zklab_base::clock::now_us;
 use zklab_base::event::{ClientWait, EventSource, LabEventKind};
 use zklab_base::id::NodeId;
@@ -9,15 +12,26 @@ use zklab_net::links::waits::HiddenWaits;
 
 use super::Ensemble;
 
+/// Interval between two checks whether all clients have returned.
+const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Time within which a server's wait is recorded only if it is longer than the earlier ones, in
 /// microseconds. That limits the number of events while all requests are slow.
 const RECORDING_PERIOD_US: u64 = 1_000_000;
 
+/// Response to `Request::UnfinishedWaits`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct UnfinishedWaits {
+    /// The sequence number up to which the lab's events have the waits that have ended.
+    pub last_seq: u64,
+    /// The events that a run adds to those, each with its time on the monotonic clock and its node.
+    pub events: Vec<(u64, Option<NodeId>, LabEventKind)>,
+}
+
 /// What has been recorded of the clients' waits.
 #[derive(Debug, Default)]
 pub(super) struct RecordedWaits {
-    /// Each server's last recorded wait, on the event timeline.
-    last: BTreeMap<NodeId, ClientWait>,
+    /// The last recorded wait by server and client name, on the event timeline.
+    last: BTreeMap<(NodeId, String), ClientWait>,
     hidden: BTreeSet<HiddenWaits>,
 }
 
@@ -25,13 +39,15 @@ impl RecordedWaits {
     /// Returns true if a wait must be recorded. `changed_us` is the last change of a role or a
     /// fault, after which a shorter wait belongs to another line of the report.
     fn admit(&mut self, wait: ClientWait, changed_us: u64) -> bool {
-        let is_covered = self.last.get(&wait.node).is_some_and(|last| {
+        let key = (wait.node, wait.client.clone());
+        let is_covered = self.last.get(&key).is_some_and(|last| {
             last.length_us() >= wait.length_us()
+                && (last.is_lower_bound || !wait.is_lower_bound)
                 && last.to_us > changed_us
                 && wait.to_us < last.to_us + RECORDING_PERIOD_US
         });
         if !is_covered {
-            self.last.insert(wait.node, wait);
+            self.last.insert(key, wait);
         }
         !is_covered
     }
@@ -40,8 +56,9 @@ impl RecordedWaits {
 impl Ensemble {
     /// Starts to measure the clients' waits, or records why the lab does not.
     pub(crate) fn measure_client_waits(&self) {
+        let apps = (self.apps.iter()).map(|app| (app.place, app.request.name.as_str()));
         match self.net.links() {
-            Some(links) => links.waits().enable(),
+            Some(links) => links.waits().enable(apps),
             None => self.record_unmeasured(
                 "the clients' waits were not measured: the loopback network does not carry their \
                  connections; `--net proxy` does",
@@ -49,35 +66,30 @@ impl Ensemble {
         }
     }
 
-    /// Records the waits that have ended since the last call.
+    /// Records the waits that have ended and the changes of sessions since the last call.
     pub(crate) fn record_client_waits(&self) {
         let Some(links) = self.net.links() else {
             return;
         };
+        let has_faults = !self.active_faults().is_empty();
         let mut live = self.live_account();
+        let reports = (links.waits()).take_reports(has_faults || !live.state.has_quorum());
 
-        for wait in links.waits().take_ended() {
+        for wait in reports.waits() {
             let changed_us = live.changed_us;
-            if live
-                .waits
-                .admit(self.on_event_timeline(wait.clone()), changed_us)
-            {
-                let kind = LabEventKind::ClientWaited {
-                    took_us: wait.length_us(),
-                    client: wait.client,
-                    is_lower_bound: wait.is_lower_bound,
-                };
+            if (live.waits).admit(self.on_event_timeline(wait.clone()), changed_us) {
+                let kind = event_of(wait);
                 (self.event_log).push(wait.to_us, Some(wait.node), EventSource::Client, kind);
             }
+        }
+        for (at_us, kind) in reports.sessions {
+            self.event_log.push(at_us, None, EventSource::Client, kind);
         }
 
         for reason in links.waits().hidden() {
             if live.waits.hidden.insert(reason) {
                 self.record_unmeasured(match reason {
                     HiddenWaits::Tls => "the waits of clients that use TLS were not measured",
-                    HiddenWaits::FailedFirstHandshake => {
-                        "a client failed to open a session; its attempts were timed singly"
-                    }
                     HiddenWaits::MissedBytes => {
                         "the waits on an application's connection were not measured after too many \
                          of its packets arrived out of order"
@@ -87,19 +99,45 @@ impl Ensemble {
         }
     }
 
-    /// Returns each server's longest wait that has not ended, on the event timeline.
+    /// Returns the longest wait that has not ended, by server and client name, on the event
+    /// timeline.
     pub(super) fn pending_waits(&self) -> Vec<ClientWait> {
-        let waits = self.net.links().map(|links| links.waits().pending());
-        let waits = waits.into_iter().flatten();
-        waits.map(|wait| self.on_event_timeline(wait)).collect()
+        let Some(links) = self.net.links() else {
+            return Vec::new();
+        };
+
+        // This ends the waits of the clients that have just exited.
+        self.record_client_waits();
+        let pending = links.waits().pending();
+        Vec::from_iter((pending.waits()).map(|wait| self.on_event_timeline(wait.clone())))
     }
 
-    /// Returns a note if a client may be waiting without a connection, or may have exited.
-    pub(super) fn lost_sessions_note(&self) -> Option<String> {
-        let note =
-            "a client has lost its connection; the rest of its wait is known when it returns";
-        let has_lost_sessions = self.net.links()?.waits().has_lost_sessions();
-        has_lost_sessions.then(|| note.to_owned())
+    /// Waits until every client has returned, or for as long as the lab expects one.
+    pub(crate) async fn await_clients(&self) {
+        let start = Instant::now();
+        while let Some(limit) = (self.net.links()).and_then(|links| links.waits().expected_for())
+            && start.elapsed() < limit
+        {
+            sleep(RETURN_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns the events that complete a run which ends now. The lab keeps following the clients.
+    pub(crate) fn unfinished_waits(&self) -> UnfinishedWaits {
+        let Some(links) = self.net.links() else {
+            return UnfinishedWaits::default();
+        };
+
+        self.record_client_waits();
+        let reports = links.waits().unfinished();
+        self.record_client_waits();
+
+        let waits = (reports.waits()).map(|wait| (wait.to_us, Some(wait.node), event_of(wait)));
+        let losses = (reports.sessions.iter()).map(|(at_us, kind)| (*at_us, None, kind.clone()));
+        UnfinishedWaits {
+            last_seq: self.event_log.last_seq(),
+            events: waits.chain(losses).collect(),
+        }
     }
 
     fn on_event_timeline(&self, wait: ClientWait) -> ClientWait {
@@ -111,10 +149,18 @@ impl Ensemble {
     }
 
     /// Records why some waits are missing from the account.
-    pub(crate) fn record_unmeasured(&self, why: &str) {
+    fn record_unmeasured(&self, why: &str) {
         let why = why.to_owned();
         let kind = LabEventKind::WaitsUnmeasured { why };
         self.event_log.push(now_us(), None, EventSource::Lab, kind);
+    }
+}
+
+fn event_of(wait: &ClientWait) -> LabEventKind {
+    LabEventKind::ClientWaited {
+        took_us: wait.length_us(),
+        client: wait.client.clone(),
+        is_lower_bound: wait.is_lower_bound,
     }
 }
 
@@ -131,7 +177,17 @@ mod tests {
             client: String::new(),
             is_lower_bound: false,
         };
+        let of_other_name = ClientWait {
+            client: "web".to_owned(),
+            ..wait(1, 100, 1001)
+        };
+        let lower_bound = ClientWait {
+            is_lower_bound: true,
+            ..wait(1, 100, 1001)
+        };
         for (second, changed_us, is_admitted) in [
+            (of_other_name, 999, true),
+            (lower_bound, 999, true),
             (wait(1, 100, 1001), 999, false),
             (wait(1, 101, 1001), 999, true),
             (wait(2, 100, 1001), 999, true),

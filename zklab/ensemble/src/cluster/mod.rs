@@ -9,7 +9,7 @@ mod account;
 pub(crate) mod action_scope;
 pub mod apps;
 pub mod catch_up;
-mod client_waits;
+pub mod client_waits;
 pub mod event_log;
 pub mod faults;
 mod members;

@@ -126,6 +126,9 @@ impl Ensemble {
                         | LabEventKind::ServerWarning { .. }
                         | LabEventKind::WaitsUnmeasured { .. }
                         | LabEventKind::ClientWaited { .. }
+                        | LabEventKind::FirstSession { .. }
+                        | LabEventKind::SessionLost { .. }
+                        | LabEventKind::SessionResumed { .. }
                 )
             };
             if !events.iter().all(|event| is_measurement(&event.kind)) {

@@ -17,6 +17,7 @@ use zklab_base::id::NodeId;
 use zklab_net::links::UnconnectedSocket;
 use zklab_net::links::port_forward::PortStatus;
 use zklab_net::links::programs::ProgramTable;
+use zklab_net::links::waits::WaitMeter;
 use zklab_net::relay::{
     ClientGroup, OTHER_CLIENTS_APP_NAME, Relay, RelayHost, RelayInfo, WORKLOAD_APP_NAME,
 };
@@ -66,6 +67,10 @@ impl RelayHost for RelayHostAdapter {
 
     fn programs(&self) -> Option<Arc<ProgramTable>> {
         self.0.upgrade()?.net.programs().cloned()
+    }
+
+    fn waits(&self) -> Option<Arc<WaitMeter>> {
+        Some(Arc::clone(self.0.upgrade()?.net.links()?.waits()))
     }
 
     fn app_name(&self, endpoint: usize) -> Option<String> {

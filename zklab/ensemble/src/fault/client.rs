@@ -438,7 +438,6 @@ async fn inject(
     resolve_fault_targets(lab, &mut fault).await?;
 
     let is_unlimited = fault.times.is_none() && fault.for_ms.is_none();
-    lab.record_unmeasured("a delay inside the relay is not part of the clients' waits");
     let entry = lab.new_fault(FaultKind::Client, text.clone());
     let id = entry.id.clone();
     let on_active = || lab.register_active_fault(now_us(), entry);

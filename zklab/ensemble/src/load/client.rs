@@ -97,7 +97,7 @@ impl BuiltinClient {
             recorder,
             generator,
             watches: ActiveWatches::default(),
-            session: Session::new(timeout, CONNECT_TIMEOUT),
+            session: Session::of_workload(timeout, CONNECT_TIMEOUT),
             is_connection_recorded: false,
             connection_number: 0,
             frames_received: 0,

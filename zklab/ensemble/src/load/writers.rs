@@ -515,6 +515,7 @@ struct WritingClient {
 impl WritingClient {
     /// Writes until stopped. Returns the session if the writer is connected at that point.
     async fn run(mut self) -> Option<Session> {
+        let _running = (self.lab.net.links()).map(|links| links.waits().own_clients_guard());
         lock(&self.shared_state).stats.clients = 1;
         let mut connected = false;
         while !*self.stop.borrow() {
@@ -671,17 +672,7 @@ impl WritingClient {
     async fn connect(&mut self) -> Option<(NodeId, Session)> {
         let mut events = self.lab.event_log.subscribe();
         for node in self.candidates() {
-            let opened = self
-                .lab
-                .spec
-                .login
-                .open_with(
-                    self.lab.connect_without_relay(node),
-                    SESSION_TIMEOUT,
-                    self.session_state.as_ref(),
-                    RESPONSE_TIMEOUT,
-                )
-                .await;
+            let opened = self.open_session(node).await;
             match opened {
                 Ok(session) => return Some((node, session)),
                 Err(SessionError::Expired) => self.on_session_expired(),
@@ -691,6 +682,16 @@ impl WritingClient {
         // The caller retries whether or not an event arrives.
         let _ = tokio::time::timeout(RETRY_INTERVAL, events.changed()).await;
         None
+    }
+
+    async fn open_session(&self, node: NodeId) -> Result<Session, SessionError> {
+        let mut session = Session::of_workload(SESSION_TIMEOUT, RESPONSE_TIMEOUT);
+        session.reset(self.session_state.clone().unwrap_or_default());
+        session
+            .connect(self.lab.connect_without_relay(node))
+            .await?;
+        self.lab.spec.login.authenticate(&mut session).await?;
+        Ok(session)
     }
 
     fn candidates(&self) -> Vec<NodeId> {

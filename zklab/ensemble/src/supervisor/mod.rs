@@ -57,8 +57,8 @@ use zkd_proto::log;
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::{EventSource, LabEventKind};
+use zklab_net::links::open_sockets;
 use zklab_net::links::{self, NetKind};
-use zklab_net::probe::open_sockets;
 
 use self::connection::{CommandConnection, ProgressSink};
 use self::lab::{DataRemoval, Lab};
@@ -267,6 +267,17 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
         Request::LastLoading => {
             let loading_us = ensemble.last_loading_us();
             connection.send_final_response(Ok(loading_us)).await;
+        }
+        Request::AwaitClients => {
+            let work = async {
+                ensemble.await_clients().await;
+                Ok(())
+            };
+            connection.respond_unless_disconnected(work).await;
+        }
+        Request::UnfinishedWaits => {
+            let waits = ensemble.unfinished_waits();
+            connection.send_final_response(Ok(waits)).await;
         }
         Request::CompareImport => {
             let work = async { Ok(up::compare_import(&lab, &progress).await) };

@@ -22,7 +22,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::SigSet;
 use nix::unistd::{Pid, dup2_stdin, setsid};
 use zklab_base::process_stat::stat_of;
-use zklab_net::probe::open_sockets;
+use zklab_net::links::open_sockets;
 
 use super::client::SUPERVISE_SUBCOMMAND;
 use super::lab_dir::RuntimeDir;

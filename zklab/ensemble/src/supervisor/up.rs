@@ -22,7 +22,6 @@ use zklab_base::id::NodeId;
 use zklab_net::links::{self, Network};
 use zklab_net::probe::four_letter;
 use zklab_net::probe::login::{Login, is_lockout};
-use zklab_net::probe::readiness::open_probe_session;
 use zklab_net::probe::session::{Session, SessionError};
 
 use super::connection::ProgressSink;
@@ -438,7 +437,7 @@ async fn first_session(
                 resumed => return resumed,
             }
         }
-        open_probe_session(address, timeout, timeout).await
+        Session::open(address, timeout, None, timeout).await
     };
 
     let error = match open(leader).await {

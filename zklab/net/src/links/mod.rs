@@ -19,6 +19,7 @@ mod loopback;
 pub mod matrix;
 mod namespace;
 mod namespaced;
+pub mod open_sockets;
 pub mod pcapng;
 pub mod port_forward;
 pub mod programs;

@@ -101,9 +101,7 @@ impl ProgramTable {
 
     /// Returns the endpoint whose program has the socket with these local and remote addresses.
     pub fn endpoint_of_socket(&self, ends: [SocketAddr; 2]) -> Option<usize> {
-        // Some sandboxes and kernels lack sock_diag.
-        let inode = sock_diag::inode_of(ends).map(|inode| inode.to_string());
-        let inode = inode.or_else(|| socket_inodes("self").remove(&ends))?;
+        let inode = sock_diag::inode_of(ends)?;
         let has_socket =
             |one: &ProgramProcess| read_inodes(one.pid).contains(&inode) && one.is_running();
         let mut known = self.running_roots().clone();

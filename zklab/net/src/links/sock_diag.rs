@@ -12,6 +12,7 @@ use nix::libc;
 use nix::sys::socket::{
     AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, recv, sendto, socket,
 };
+use zklab_base::tcp_table::socket_inodes;
 
 /// Message type of a request to list sockets, and of each reply.
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -57,9 +58,18 @@ pub(super) fn listening_addresses(diag: &OwnedFd) -> io::Result<Vec<SocketAddr>>
     Ok(found)
 }
 
-/// Returns the inode number of the TCP socket with these local and remote IPv4 addresses. The
-/// kernel also finds an IPv6 socket that has them as mapped addresses.
-pub(super) fn inode_of(ends: [SocketAddr; 2]) -> Option<u32> {
+/// Returns the inode number of the TCP socket with these local and remote addresses, if a process
+/// still has it open.
+pub(super) fn inode_of(ends: [SocketAddr; 2]) -> Option<String> {
+    // Some sandboxes and kernels lack sock_diag.
+    let inode = query_inode(ends).map(|inode| inode.to_string());
+    let inode = inode.or_else(|| socket_inodes("self").remove(&ends));
+    inode.filter(|inode| inode != "0")
+}
+
+/// Asks the kernel for the inode number of the TCP socket with these IPv4 addresses. It also finds
+/// an IPv6 socket that has them as mapped addresses.
+fn query_inode(ends: [SocketAddr; 2]) -> Option<u32> {
     let [SocketAddr::V4(local), SocketAddr::V4(remote)] = ends else {
         return None;
     };

@@ -5,7 +5,6 @@
 pub mod feed;
 pub mod four_letter;
 pub mod login;
-pub mod open_sockets;
 pub mod readiness;
 pub mod session;
 

@@ -10,39 +10,19 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use zkd_proto::client::SessionState;
-
-use super::session::{Session, SessionError};
-use crate::links::waits::PROBE_PASSWORD;
+use super::session::Session;
 
 /// Requested session timeout. It is short, so that an abandoned probe session expires soon.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time to wait for a server before also trying the next one.
 const NEXT_SERVER_DELAY: Duration = Duration::from_millis(200);
 
-/// Opens a session whose waits the lab does not report.
-///
-/// # Errors
-/// The same as for [`Session::open`].
-pub async fn open_probe_session(
-    address: SocketAddr,
-    session_timeout: Duration,
-    time_limit: Duration,
-) -> Result<Session, SessionError> {
-    let state = SessionState {
-        passwd: Bytes::from_static(PROBE_PASSWORD),
-        ..SessionState::default()
-    };
-    Session::open(address, session_timeout, Some(&state), time_limit).await
-}
-
 /// Returns true if the server creates a session within the timeout.
 pub async fn accepts_session(address: SocketAddr, time_limit: Duration) -> bool {
-    match open_probe_session(address, SESSION_TIMEOUT, time_limit).await {
+    match Session::open(address, SESSION_TIMEOUT, None, time_limit).await {
         Ok(session) => {
             // The session was created, so a failure to close it does not matter.
             let _ = session.close().await;

@@ -20,6 +20,7 @@ use super::record::{TraceKind, TraceRecord};
 use super::rules::RuleHit;
 use super::spec::ClientAction;
 use super::{ClientGroup, Relay, actions, decode, lock, origin};
+use crate::links::waits::MeteredConnection;
 
 /// Lengths of a first frame that are taken as a connect request.
 const CONNECT_REQUEST_LENGTHS: std::ops::RangeInclusive<usize> = 28..=1024;
@@ -57,6 +58,8 @@ struct Connection {
     has_connect_response: bool,
     /// Set when a fault closes the connection. Only bytes in the output buffers are still written.
     closing_fault: Option<FaultIdAndAction>,
+    /// Times the client's waits, unless that happens before its bytes reach the relay.
+    metered: Option<MeteredConnection>,
 }
 
 /// Serves an accepted connection until it closes.
@@ -81,6 +84,13 @@ pub(super) async fn serve(
             return;
         }
         Err(_) => return,
+    }
+
+    // The emulator or the port forwarder measures the clients of a port behind the links.
+    let meter = relay.host.waits().filter(|_| !group.is_in_node_network);
+    let metered = meter.and_then(|meter| meter.open_on_host(&client, node));
+    if let Some(search) = metered.as_ref().and_then(|metered| metered.on_sent(&input)) {
+        search.wait().await;
     }
 
     let mut open = TraceRecord::new(TraceKind::Open, 0, &group.app, node);
@@ -108,9 +118,18 @@ pub(super) async fn serve(
         has_sent_connect: false,
         has_connect_response: false,
         closing_fault: None,
+        metered,
     };
     let cause = connection.run(&mut client).await;
+    let metered = connection.metered.take();
     connection.finish(cause);
+
+    // An idle client waits only once it has noticed the end of the connection.
+    if let Some(metered) = metered {
+        metered.on_server_closed();
+        let _ = client.shutdown().await;
+        let _ = client.read(&mut [0]).await;
+    }
 }
 
 /// Reads the first bytes. Returns true if they are a connect request, which is then complete.
@@ -188,14 +207,22 @@ impl Connection {
         let Ok(mut server) = dial(&self.relay, &self.group, self.node).await else {
             return CloseCause::Unreachable;
         };
+        if let Some(metered) = &mut self.metered {
+            metered.set_relayed_by(&server);
+        }
+
         let (mut from_client, to_client) = client.split();
         let (mut from_server, to_server) = server.split();
 
         loop {
             self.forward_responses();
-            self.responses.write(&to_client);
+            self.responses.write(&to_client, |bytes| {
+                if let Some(metered) = &self.metered {
+                    metered.on_received(bytes);
+                }
+            });
             self.forward_requests();
-            self.requests.write(&to_server);
+            self.requests.write(&to_server, |_| {});
             if let Some(cause) = self.close_cause() {
                 return cause;
             }
@@ -212,6 +239,13 @@ impl Connection {
 
             tokio::select! {
                 read = from_client.read_buf(requests.read_buffer()), if reads_client => {
+                    match (&self.metered, &read) {
+                        (Some(metered), Ok(count @ 1..)) => {
+                            metered.on_sent(requests.last_read(*count));
+                        }
+                        (Some(metered), _) => metered.on_client_closed(),
+                        (None, _) => {}
+                    }
                     requests.on_read(&read);
                 }
                 read = from_server.read_buf(responses.read_buffer()), if reads_server => {

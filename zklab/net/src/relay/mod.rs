@@ -46,6 +46,7 @@ use crate::links::UnconnectedSocket;
 use crate::links::gate::{GatedListener, host_socket};
 use crate::links::port_forward::PortStatus;
 use crate::links::programs::ProgramTable;
+use crate::links::waits::WaitMeter;
 use crate::probe::login::Login;
 
 /// Name of the trace file in a lab directory and in a run directory.
@@ -88,6 +89,9 @@ pub trait RelayHost: Send + Sync + std::fmt::Debug {
 
     /// Returns the table of the user's programs, if they share the host's network.
     fn programs(&self) -> Option<Arc<ProgramTable>>;
+
+    /// Returns the meter of the clients' waits, if the lab's network has one.
+    fn waits(&self) -> Option<Arc<WaitMeter>>;
 
     /// Returns the name of the application that is this endpoint.
     fn app_name(&self, endpoint: usize) -> Option<String>;

@@ -65,6 +65,11 @@ impl ConnectionDirection {
         &mut self.input
     }
 
+    /// Returns the bytes of a read that [`Self::on_read`] has not processed yet.
+    pub(super) fn last_read(&self, count: usize) -> &[u8] {
+        &self.input[self.input.len() - count..]
+    }
+
     /// Processes the result of a read into [`Self::read_buffer`].
     pub(super) fn on_read(&mut self, read: &io::Result<usize>) {
         self.is_closed = !matches!(read, Ok(1..));
@@ -102,12 +107,15 @@ impl ConnectionDirection {
         (self.held).take_if(|held| held.effect.is_healed() || held.until <= Instant::now())
     }
 
-    /// Writes as much as the socket accepts. Output for a broken connection is discarded; the next
-    /// read reports the failure.
-    pub(super) fn write(&mut self, receiver: &WriteHalf<'_>) {
+    /// Writes as much as the socket accepts, and passes that to `on_written`. Output for a broken
+    /// connection is discarded; the next read reports the failure.
+    pub(super) fn write(&mut self, receiver: &WriteHalf<'_>, on_written: impl Fn(&[u8])) {
         while !self.output.is_empty() {
             match receiver.try_write(&self.output) {
-                Ok(count) => self.output.advance(count),
+                Ok(count) => {
+                    on_written(&self.output[..count]);
+                    self.output.advance(count);
+                }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(_) => self.output.clear(),
             }

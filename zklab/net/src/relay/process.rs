@@ -12,7 +12,7 @@ use zklab_base::tcp_table::socket_inodes;
 
 use super::record::HexSessionId;
 use super::{OTHER_CLIENTS_APP_NAME, Relay, lock};
-use crate::probe::open_sockets;
+use crate::links::open_sockets;
 
 /// One pause of a client's processes.
 #[derive(Debug)]

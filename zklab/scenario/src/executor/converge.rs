@@ -139,6 +139,7 @@ impl Executor {
         // The restart starts every session's timeout again.
         self.decide_releases().await;
 
+        self.record_unfinished_waits().await;
         result.reload_us = Some(self.lab.timeline_now_us());
         let restart = FaultRequest::Restart(RestartRequest {
             nodes: vec!["all".to_owned()],

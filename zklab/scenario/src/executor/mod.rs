@@ -2,6 +2,7 @@
 //! workload runs.
 
 pub(crate) mod canaries;
+mod clients;
 mod converge;
 pub(crate) mod effect;
 mod facts;
@@ -132,6 +133,8 @@ pub(crate) struct ExecutionRecords {
     pub(crate) effects: Vec<StepAttempt>,
     /// The takeover records that the run reports.
     pub(crate) takeovers: Vec<Takeover>,
+    /// Whether the waits that were open at the end of the run have been added to its events.
+    has_unfinished_waits: bool,
     /// The targets of the steps' labels.
     labels: labels::LabelTable,
     /// The id of the network fault that each step has injected, by step id.

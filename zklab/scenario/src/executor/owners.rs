@@ -257,7 +257,7 @@ impl Executor {
     }
 
     /// Waits until the event `seq` has arrived, which it does on another connection than responses.
-    async fn await_events(&self, seq: u64) {
+    pub(super) async fn await_events(&self, seq: u64) {
         let mut count = self.lab.events.subscribe();
         let arrival =
             async { while self.lab.events.last_seq() < seq && count.changed().await.is_ok() {} };

@@ -361,7 +361,9 @@ pub(crate) fn current_state_events(past: Vec<LabEvent>) -> Vec<LabEvent> {
                     )
                 });
             }
-            LabEventKind::LabStarted { .. } | LabEventKind::WaitsUnmeasured { .. } => {}
+            LabEventKind::LabStarted { .. }
+            | LabEventKind::WaitsUnmeasured { .. }
+            | LabEventKind::FirstSession { .. } => {}
             LabEventKind::LinksCut { .. } => {
                 current.retain(|other| !matches!(other.kind, LabEventKind::LinksCut { .. }));
             }

@@ -52,7 +52,10 @@ impl MonitorClient {
             record: SessionIndex::default(),
             watched: None,
             requested: session_timeout,
-            session: Session::new(session_timeout, CONNECT_TIMEOUT),
+            session: match role {
+                ClientRole::Canary => Session::of_workload(session_timeout, CONNECT_TIMEOUT),
+                _ => Session::new(session_timeout, CONNECT_TIMEOUT),
+            },
         }
     }
 

@@ -110,6 +110,10 @@ pub enum Request {
         /// Time on the monotonic clock before which nothing is needed.
         since_us: u64,
     },
+    /// Wait until every client has returned, or is no longer expected.
+    AwaitClients,
+    /// Return the waits that are still open, as the last events of a run.
+    UnfinishedWaits,
     /// Wait until nodes have applied what the leader has now.
     CatchUp {
         /// The nodes.

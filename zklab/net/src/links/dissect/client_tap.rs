@@ -102,7 +102,7 @@ impl ClientTap {
             return;
         }
 
-        if let Some(metered) = self.meter.open(from, node) {
+        if let Some(metered) = self.meter.open_inside(from, node) {
             let connection = ClientConnection {
                 metered,
                 first_seq,

@@ -29,7 +29,7 @@ use zklab_base::id::NodeId;
 use super::gate::{GateState, GatedListener};
 use super::matrix::HOST_CLIENTS_ENDPOINT;
 use super::programs::ProgramTable;
-use super::waits::{MeteredConnection, WaitMeter};
+use super::waits::{OwnerSearch, WaitMeter};
 use super::{CLIENT_PORT, UnconnectedSocket, port_candidates};
 
 /// Size of the copy buffer for each direction of a connection.
@@ -401,7 +401,7 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
 
     // The emulator measures the connections of the lab's applications.
     let server = route.server.as_ref().filter(|_| from.is_none());
-    let metered = server.and_then(|(node, waits)| waits.open(HOST_CLIENTS_ENDPOINT, *node));
+    let metered = server.and_then(|(node, waits)| waits.open_on_host(&client, *node));
     let from = from.unwrap_or(HOST_CLIENTS_ENDPOINT);
 
     let mut status = route.status;
@@ -427,22 +427,19 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
         let is_stale = now.host_failure_count != host_failures || redirect_of(now) != redirected_to;
         now.state == ForwardState::Broken || (is_stale && now.state == ForwardState::Open)
     };
-    let report = |record: fn(&MeteredConnection, &[u8]), end: fn(&MeteredConnection)| {
-        let metered = metered.as_ref();
-        move |bytes: &[u8]| match metered {
-            Some(metered) if bytes.is_empty() => end(metered),
-            Some(metered) => record(metered, bytes),
-            None => {}
+    let on_sent = |bytes: &[u8]| {
+        let metered = metered.as_ref()?;
+        if bytes.is_empty() {
+            metered.on_client_closed();
+            return None;
         }
+        metered.on_sent(bytes)
     };
-    let on_sent = report(
-        MeteredConnection::on_sent,
-        MeteredConnection::on_client_closed,
-    );
-    let on_received = report(
-        MeteredConnection::on_received,
-        MeteredConnection::on_server_closed,
-    );
+    let on_received = |bytes: &[u8]| match &metered {
+        Some(metered) if bytes.is_empty() => metered.on_server_closed(),
+        Some(metered) => metered.on_received(bytes),
+        None => {}
+    };
 
     let closed_cleanly = {
         let (from_client, to_client) = client.split();
@@ -450,7 +447,13 @@ async fn forward_connection(mut client: TcpStream, route: ForwardRoute) {
         let both = async {
             tokio::try_join!(
                 copy_while_open(from_client, to_server, status.clone(), on_sent, |_| {}),
-                copy_while_open(from_server, to_client, status.clone(), |_| {}, on_received)
+                copy_while_open(
+                    from_server,
+                    to_client,
+                    status.clone(),
+                    |_| None,
+                    on_received
+                )
             )
         };
         let mut status = status.clone();
@@ -478,7 +481,7 @@ async fn copy_while_open(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     mut status: watch::Receiver<PortStatus>,
-    on_read: impl Fn(&[u8]),
+    on_read: impl Fn(&[u8]) -> Option<OwnerSearch>,
     on_passed: impl Fn(&[u8]),
 ) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
@@ -497,7 +500,9 @@ async fn copy_while_open(
             };
 
             let count = *read.as_ref().unwrap_or(&0);
-            on_read(&buffer[filled..filled + count]);
+            if let Some(search) = on_read(&buffer[filled..filled + count]) {
+                search.wait().await;
+            }
             filled += count;
             if count == 0 {
                 end = Some(read);

@@ -1,68 +1,152 @@
-//! Measures how long clients wait, from the bytes that the lab carries for them. It adds no traffic.
+//! Measures how long clients wait and which sessions they lose, from the bytes that the lab carries
+//! for them. It adds no traffic.
 //!
-//! The port forwarder reports the connections of the host's clients, and the emulator those of
-//! applications. Both report a request before any fault acts on it, and a response after that.
+//! The port forwarder and the relay report the connections of the host's clients, and the emulator
+//! those of applications. Each reports a request before any fault acts on it, and a response after
+//! that.
 
+mod absent;
+mod client;
 mod framing;
+mod log;
+mod owner;
+mod recent;
 #[cfg(test)]
 mod tests;
 mod tracker;
 
+use std::collections::{BTreeMap, HashSet};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::time::Duration;
 
+use tokio::net::TcpStream;
+use tokio::task::{JoinHandle, spawn_blocking};
 use zklab_base::clock::now_us;
-use zklab_base::event::ClientWait;
 use zklab_base::id::NodeId;
 
+pub use self::log::{ClientReports, NOTABLE_WAIT_US};
+pub use self::owner::client_name_of_app;
+use self::owner::{Owner, OwnerId};
+pub use self::tracker::HiddenWaits;
 pub(crate) use self::tracker::PROBE_PASSWORD;
 use self::tracker::{ConnectionId, WaitTracker};
-pub use self::tracker::{HiddenWaits, NOTABLE_WAIT_US};
+
+/// Longest time for which a handshake is held back while its owner is searched for.
+const OWNER_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The local and the remote address of a client's socket.
+type SocketEnds = [SocketAddr; 2];
 
 /// The waits of a lab's clients, with times on the monotonic clock.
 #[derive(Debug, Default)]
 pub struct WaitMeter {
-    is_enabled: AtomicBool,
+    /// The applications by their endpoints. They are set when the meter is enabled.
+    apps: OnceLock<BTreeMap<usize, Owner>>,
     tracker: Mutex<WaitTracker>,
+    /// The relay's connections to the forwarded ports. The relay reports their clients itself.
+    relayed: Mutex<HashSet<SocketEnds>>,
+    /// Lets one search for an owner run at a time.
+    search_lock: tokio::sync::Mutex<()>,
+    own_clients: OwnClientsGuard,
 }
 
+/// Guard that shows that clients run in the lab's own process. To them, dropping the last guard is
+/// what the exit of its process is to any other client.
+#[derive(Clone, Debug, Default)]
+pub struct OwnClientsGuard(Arc<()>);
+
 impl WaitMeter {
-    /// Starts to measure the connections that are opened from now on.
-    pub fn enable(&self) {
-        self.is_enabled.store(true, Ordering::Relaxed);
+    /// Starts to measure the connections that are opened from now on. `apps` has the endpoint and
+    /// the name of each application.
+    pub fn enable<'a>(&self, apps: impl Iterator<Item = (usize, &'a str)>) {
+        let owner_of = |(endpoint, name)| (endpoint, Owner::of_user(OwnerId::App(endpoint), name));
+        self.apps.get_or_init(|| apps.map(owner_of).collect());
     }
 
-    /// Starts to measure a new connection to a server, if the meter is enabled.
-    pub(super) fn open(
+    /// Starts to measure a connection from an endpoint inside the lab, if the meter is enabled.
+    pub(super) fn open_inside(
         self: &Arc<Self>,
         endpoint: usize,
         node: NodeId,
     ) -> Option<MeteredConnection> {
-        let is_enabled = self.is_enabled.load(Ordering::Relaxed);
-        is_enabled.then(|| MeteredConnection {
-            id: self.tracker().open(endpoint, node, now_us()),
+        let app = self.apps.get()?.get(&endpoint).cloned();
+        Some(self.open(Some(app.unwrap_or_else(Owner::unknown)), None, node))
+    }
+
+    /// Starts to measure a connection that was accepted on the host, if the meter is enabled.
+    pub(crate) fn open_on_host(
+        self: &Arc<Self>,
+        accepted: &TcpStream,
+        node: NodeId,
+    ) -> Option<MeteredConnection> {
+        self.apps.get()?;
+        let ends = [accepted.peer_addr().ok()?, accepted.local_addr().ok()?];
+        Some(self.open(None, Some(ends), node))
+    }
+
+    fn open(
+        self: &Arc<Self>,
+        owner: Option<Owner>,
+        ends: Option<SocketEnds>,
+        node: NodeId,
+    ) -> MeteredConnection {
+        MeteredConnection {
+            id: self.tracker().open(owner, node, now_us()),
             meter: Arc::clone(self),
-        })
+            ends,
+            has_sent: AtomicBool::new(false),
+            relayed_by: None,
+        }
     }
 
-    /// Returns each server's longest wait of those that have ended since the last call.
-    pub fn take_ended(&self) -> Vec<ClientWait> {
-        self.tracker().take_ended()
+    /// Returns a guard for the time in which clients run in this process.
+    pub fn own_clients_guard(&self) -> OwnClientsGuard {
+        self.own_clients.clone()
     }
 
-    /// Returns each server's longest wait of those that have not ended.
-    pub fn pending(&self) -> Vec<ClientWait> {
+    /// Returns the waits that have ended and the changes of sessions since the last call, which must
+    /// be recent. `is_disturbed` is true while a fault is active or the quorum is missing.
+    pub fn take_reports(&self, is_disturbed: bool) -> ClientReports {
+        let checked_us = now_us();
+        let owners = self.tracker().absent_owners();
+        let exited = Vec::from_iter(owners.into_iter().filter(|owner| self.has_exited(*owner)));
+
+        let mut tracker = self.tracker();
+        tracker.review(checked_us, &exited, is_disturbed);
+        tracker.take_reports()
+    }
+
+    fn has_exited(&self, owner: OwnerId) -> bool {
+        match owner {
+            OwnerId::App(_) => false,
+            OwnerId::Process(pid, _) if pid == std::process::id() => {
+                Arc::strong_count(&self.own_clients.0) == 1
+            }
+            OwnerId::Process(pid, start_ticks) => !owner::is_running(pid, start_ticks),
+        }
+    }
+
+    /// Returns the waits that have not ended.
+    pub fn pending(&self) -> ClientReports {
         self.tracker().pending(now_us())
     }
 
-    /// Returns true if a session has lost its connection, and may or may not be waiting.
-    pub fn has_lost_sessions(&self) -> bool {
-        self.tracker().has_lost_sessions()
+    /// Returns what a run that ends now must add to its events: the open waits as lower bounds, and
+    /// the loss of the waiting clients' overdue sessions.
+    pub fn unfinished(&self) -> ClientReports {
+        self.tracker().unfinished(now_us())
     }
 
-    /// Ends the waits of the clients on an endpoint, because they have exited.
+    /// Returns the longest time for which a client without a connection is expected, if any waits.
+    pub fn expected_for(&self) -> Option<Duration> {
+        self.tracker().expected_for_us().map(Duration::from_micros)
+    }
+
+    /// Ends the waits of the application on an endpoint, because it has exited.
     pub fn on_clients_exited(&self, endpoint: usize) {
-        self.tracker().on_clients_exited(endpoint, now_us());
+        self.tracker().on_app_exited(endpoint, now_us());
     }
 
     /// Returns why the waits of some clients so far are unknown.
@@ -73,40 +157,88 @@ impl WaitMeter {
     fn tracker(&self) -> MutexGuard<'_, WaitTracker> {
         (self.tracker.lock()).expect("the wait tracker's lock is not poisoned")
     }
+
+    fn relayed(&self) -> MutexGuard<'_, HashSet<SocketEnds>> {
+        (self.relayed.lock()).expect("the lock of the relayed connections is not poisoned")
+    }
+}
+
+/// A running search for the owner of a connection.
+#[derive(Debug)]
+pub(crate) struct OwnerSearch(JoinHandle<()>);
+
+impl OwnerSearch {
+    /// Waits for the result before the handshake is passed on, because a rejected client closes its
+    /// socket at once. A slow search continues in the background.
+    pub(crate) async fn wait(self) {
+        let _ = tokio::time::timeout(OWNER_TIMEOUT, self.0).await;
+    }
 }
 
 /// One connection of a client. Dropping it records the connection's loss.
 #[derive(Debug)]
-pub(super) struct MeteredConnection {
+pub(crate) struct MeteredConnection {
     meter: Arc<WaitMeter>,
     id: ConnectionId,
+    /// The client's socket, if it is on the host.
+    ends: Option<SocketEnds>,
+    has_sent: AtomicBool,
+    /// The relay's socket that carries this connection on to a server.
+    relayed_by: Option<SocketEnds>,
 }
 
 impl MeteredConnection {
-    /// Records bytes that the client has sent.
-    pub(super) fn on_sent(&self, bytes: &[u8]) {
-        self.meter.tracker().on_sent(self.id, bytes, now_us());
+    /// Records bytes that the client has sent. Starts to search for the owner if they contain the
+    /// handshake of an unknown client on the host.
+    pub(crate) fn on_sent(&self, bytes: &[u8]) -> Option<OwnerSearch> {
+        if !self.has_sent.load(Ordering::Relaxed) {
+            self.has_sent.store(true, Ordering::Relaxed);
+            if (self.ends).is_some_and(|ends| self.meter.relayed().contains(&ends)) {
+                self.meter.tracker().ignore(self.id);
+            }
+        }
+
+        let needs_owner = self.meter.tracker().on_sent(self.id, bytes, now_us());
+        let ends = self.ends.filter(|_| needs_owner)?;
+
+        let meter = Arc::clone(&self.meter);
+        let id = self.id;
+        Some(OwnerSearch(tokio::spawn(async move {
+            let _searching = meter.search_lock.lock().await;
+            let owner = spawn_blocking(move || Owner::of_socket(ends)).await;
+            meter
+                .tracker()
+                .set_owner(id, owner.ok().flatten(), now_us());
+        })))
     }
 
     /// Records bytes that the client has received.
-    pub(super) fn on_received(&self, bytes: &[u8]) {
+    pub(crate) fn on_received(&self, bytes: &[u8]) {
         self.meter.tracker().on_received(self.id, bytes, now_us());
     }
 
     /// Records that the client has closed the connection.
-    pub(super) fn on_client_closed(&self) {
+    pub(crate) fn on_client_closed(&self) {
         self.meter.tracker().on_client_closed(self.id, now_us());
     }
 
     /// Records that the server's end of the connection has reached the client's socket.
-    pub(super) fn on_server_closed(&self) {
+    pub(crate) fn on_server_closed(&self) {
         self.meter.tracker().on_server_closed(self.id, now_us());
+    }
+
+    /// Makes the port forwarder skip the connection on which the relay passes this one on. Must be
+    /// called before the relay sends anything.
+    pub(crate) fn set_relayed_by(&mut self, to_server: &TcpStream) {
+        let ends = to_server.local_addr().ok().zip(to_server.peer_addr().ok());
+        self.relayed_by = ends.map(<SocketEnds>::from);
+        self.meter.relayed().extend(self.relayed_by);
     }
 
     /// Records that some bytes were missed, so that the messages can no longer be followed.
     pub(super) fn abandon(&self) {
         let mut tracker = self.meter.tracker();
-        tracker.forget(self.id);
+        tracker.ignore(self.id);
         tracker.hidden.insert(HiddenWaits::MissedBytes);
     }
 }
@@ -114,5 +246,8 @@ impl MeteredConnection {
 impl Drop for MeteredConnection {
     fn drop(&mut self) {
         self.meter.tracker().close(self.id, now_us());
+        if let Some(ends) = &self.relayed_by {
+            self.meter.relayed().remove(ends);
+        }
     }
 }

@@ -1,12 +1,23 @@
 //! Tests the wait tracker on constructed messages.
 
 use zkd_proto::prng::Prng;
+use zklab_base::event::LabEventKind;
 
-use super::tracker::LOST_SESSIONS_MAX;
+use super::absent::{EXPECTED_MIN_US, WAITING_MAX};
+use super::recent::{RECENT_SESSIONS, RecentSessions};
 use super::*;
 
+const GET_DATA: i32 = 4;
 const SET_DATA: i32 = 5;
+const PING: i32 = 11;
+const SASL: i32 = 102;
 const CLOSE_SESSION: i32 = -11;
+const SESSION_EXPIRED: i32 = -112;
+const TIMEOUT_MS: u64 = 4000;
+const PROCESS: OwnerId = OwnerId::Process(7, 1);
+
+/// A wait's node, start and end in milliseconds, and whether it is a lower bound.
+type WaitRow = (u8, u64, u64, bool);
 
 fn framed(parts: &[&[u8]]) -> Vec<u8> {
     let body = parts.concat();
@@ -21,24 +32,72 @@ fn response(xid: i32, size: usize) -> Vec<u8> {
     framed(&[&xid.to_be_bytes(), &vec![7; 12 + size]])
 }
 
+fn handshake(session: i64, password: &[u8; 16]) -> Vec<u8> {
+    let timeout = (TIMEOUT_MS as i32).to_be_bytes();
+    framed(&[
+        &[0; 12],
+        &timeout,
+        &session.to_be_bytes(),
+        &16_i32.to_be_bytes(),
+        password,
+    ])
+}
+
+fn rows(reports: &ClientReports) -> Vec<WaitRow> {
+    Vec::from_iter(reports.waits().map(|wait| {
+        (
+            wait.node.0,
+            wait.from_us / 1000,
+            wait.to_us / 1000,
+            wait.is_lower_bound,
+        )
+    }))
+}
+
+fn session_changes(reports: &ClientReports) -> Vec<String> {
+    Vec::from_iter(
+        reports
+            .sessions
+            .iter()
+            .filter_map(|(at_us, kind)| match kind {
+                LabEventKind::SessionLost {
+                    session, silent_us, ..
+                } => Some(format!("lost {session} at {}", (at_us - silent_us) / 1000)),
+                LabEventKind::SessionResumed { session, .. } => Some(format!("resumed {session}")),
+                _ => None,
+            }),
+    )
+}
+
 /// Times are in milliseconds.
 impl WaitTracker {
-    fn greet(&mut self, node: u8, session: i64, ms: u64) -> ConnectionId {
-        let id = self.open(0, NodeId(node), ms * 1000);
-        self.on_sent(
-            id,
-            &framed(&[&[0; 16], &session.to_be_bytes(), &[0; 21]]),
-            ms * 1000,
-        );
+    fn greet_as(&mut self, owner: Option<Owner>, node: u8, session: i64, ms: u64) -> ConnectionId {
+        let id = self.open(None, NodeId(node), ms * 1000);
+        if self.on_sent(id, &handshake(session, &[0; 16]), ms * 1000) {
+            self.set_owner(id, owner, ms * 1000);
+        }
         id
     }
 
+    fn greet(&mut self, node: u8, session: i64, ms: u64) -> ConnectionId {
+        self.greet_as(Some(Owner::of_user(PROCESS, "java")), node, session, ms)
+    }
+
+    fn grant_for(&mut self, id: ConnectionId, session: i64, timeout_ms: u64, ms: u64) {
+        let timeout = (timeout_ms as i32).to_be_bytes();
+        let bytes = framed(&[&[0; 4], &timeout, &session.to_be_bytes(), &[0; 21]]);
+        self.on_received(id, &bytes, ms * 1000);
+    }
+
     fn grant(&mut self, id: ConnectionId, session: i64, ms: u64) {
-        self.on_received(
-            id,
-            &framed(&[&[0; 8], &session.to_be_bytes(), &[0; 21]]),
-            ms * 1000,
-        );
+        self.grant_for(id, session, TIMEOUT_MS, ms);
+    }
+
+    /// Runs a handshake with node 2 that takes no time.
+    fn reconnect(&mut self, requested: i64, granted: i64, ms: u64) -> ConnectionId {
+        let id = self.greet(2, requested, ms);
+        self.grant(id, granted, ms);
+        id
     }
 
     fn connect(&mut self, node: u8, session: i64) -> ConnectionId {
@@ -47,10 +106,28 @@ impl WaitTracker {
         id
     }
 
-    fn ended_ms(&mut self) -> Vec<(u8, u64, u64)> {
-        let waits = self.take_ended().into_iter();
-        Vec::from_iter(waits.map(|wait| (wait.node.0, wait.from_us / 1000, wait.to_us / 1000)))
+    fn call(&mut self, id: ConnectionId, xid: i32, op: i32, from_ms: u64, to_ms: u64) {
+        self.on_sent(id, &request(xid, op, 0), from_ms * 1000);
+        self.on_received(id, &response(xid, 0), to_ms * 1000);
     }
+
+    fn ended(&mut self) -> Vec<WaitRow> {
+        rows(&self.take_reports())
+    }
+
+    fn open_waits(&self, ms: u64) -> Vec<WaitRow> {
+        rows(&self.pending(ms * 1000))
+    }
+}
+
+/// Returns a tracker whose client has sent this request on node 1 at 100 ms, and has lost its
+/// connection and session 9 at 400 ms.
+fn after_lost_request(xid: i32, op: i32) -> WaitTracker {
+    let mut tracker = WaitTracker::default();
+    let id = tracker.connect(1, 9);
+    tracker.on_sent(id, &request(xid, op, 0), 100_000);
+    tracker.close(id, 400_000);
+    tracker
 }
 
 #[test]
@@ -59,11 +136,11 @@ fn wait_is_reported_from_its_notable_length() {
         let mut tracker = WaitTracker::default();
         let id = tracker.connect(1, 9);
         tracker.on_sent(id, &request(1, SET_DATA, 0), 0);
-        assert_eq!(tracker.pending(length_us).len(), count);
+        assert_eq!(tracker.pending(length_us).waits().count(), count);
 
         tracker.on_received(id, &response(1, 0), length_us);
-        assert_eq!(tracker.take_ended().len(), count);
-        assert_eq!(tracker.pending(u64::MAX), []);
+        assert_eq!(tracker.ended().len(), count);
+        assert_eq!(tracker.open_waits(9000), []);
     }
 }
 
@@ -83,7 +160,7 @@ fn pipelined_requests_are_timed_however_their_bytes_are_split() {
         }
 
         // Neither a watch event nor the response to a later ping ends a wait.
-        tracker.on_sent(id, &request(-2, 11, 0), 290_000);
+        tracker.on_sent(id, &request(-2, PING, 0), 290_000);
         tracker.on_received(id, &[response(-1, 30), response(-2, 0)].concat(), 291_000);
 
         let mut now_ms = 300;
@@ -93,37 +170,151 @@ fn pipelined_requests_are_timed_however_their_bytes_are_split() {
                 now_ms += 1;
                 tracker.on_received(id, part, now_ms * 1000);
             }
-            assert_eq!(tracker.ended_ms(), [(2, *ms, now_ms)]);
+            assert_eq!(tracker.ended(), [(2, *ms, now_ms, false)]);
         }
     }
 }
 
 #[test]
-fn wait_of_a_lost_connection_lasts_until_any_server_answers_the_session() {
-    for (has_request, granted) in [(false, 9), (true, 9), (true, 0)] {
-        let mut tracker = WaitTracker::default();
-        let first = tracker.connect(1, 9);
-        if has_request {
-            tracker.on_sent(first, &request(1, SET_DATA, 0), 100_000);
-        }
-        tracker.close(first, 400_000);
-        let from_ms = if has_request { 100 } else { 400 };
-        assert_eq!(
-            tracker.ended_ms(),
-            Vec::from_iter(has_request.then_some((1, 100, 400)))
-        );
-        assert_eq!(
-            tracker.pending(u64::MAX),
-            [],
-            "the session may never return"
-        );
-
-        let rejected = tracker.greet(2, 9, 900);
+fn wait_lasts_until_the_client_has_its_session_or_a_new_one() {
+    for (is_told_expired, requested, granted) in [(false, 9, 9), (true, 0, 10), (false, 0, 10)] {
+        let mut tracker = after_lost_request(1, SET_DATA);
+        let rejected = tracker.greet(2, requested, 900);
         tracker.close(rejected, 901_000);
-        let accepted = tracker.greet(3, 9, 2000);
-        tracker.grant(accepted, granted, 2100);
-        assert_eq!(tracker.ended_ms(), [(1, from_ms, 2100)]);
+        if is_told_expired {
+            tracker.reconnect(9, 0, 1500);
+        }
+        assert_eq!(tracker.open_waits(2000), [(1, 100, 2000, false)]);
+
+        tracker.reconnect(requested, granted, 2100);
+        let reports = tracker.take_reports();
+        let losses = Vec::from_iter((granted != 9).then_some("lost 0x9 at 0"));
+        assert_eq!(rows(&reports), [(1, 100, 2100, false)]);
+        assert_eq!(session_changes(&reports), losses);
+        assert_eq!(tracker.open_waits(9000), []);
     }
+}
+
+#[test]
+fn new_session_continues_only_a_client_of_the_same_known_owner() {
+    let other = Owner::of_user(OwnerId::Process(7, 2), "java");
+    for (first, second) in [
+        (Owner::of_user(PROCESS, "java"), other),
+        (Owner::unknown(), Owner::unknown()),
+    ] {
+        let is_known = first.id.is_some();
+        let mut tracker = WaitTracker::default();
+        let id = tracker.greet_as(Some(first), 1, 0, 0);
+        tracker.grant(id, 9, 0);
+        tracker.close(id, 400_000);
+
+        let id = tracker.greet_as(Some(second), 2, 0, 2000);
+        tracker.grant(id, 10, 2000);
+        let reports = tracker.take_reports();
+        assert!(rows(&reports).is_empty() && session_changes(&reports).is_empty());
+
+        let expected = if is_known {
+            (1, 400, 3000, false)
+        } else {
+            (1, 400, 400, true)
+        };
+        assert_eq!(tracker.open_waits(3000), [expected]);
+    }
+}
+
+#[test]
+fn clients_of_one_owner_lose_exactly_the_sessions_that_they_replace() {
+    let mut prng = Prng::new(3);
+    for _ in 0..300 {
+        let mut tracker = WaitTracker::default();
+        let ids = Vec::from_iter((1..=5).map(|session| tracker.connect(1, session)));
+        for id in ids {
+            tracker.close(id, prng.between(1, 400) * 1000);
+        }
+
+        // Each client resumes its session, is told that it has expired, or gives it up.
+        let mut expected = HashSet::new();
+        let mut scripts = Vec::from_iter((1..=5).map(|session| match prng.below(3) {
+            0 => vec![(session, session)],
+            how => {
+                expected.insert(format!("{session:#x}"));
+                [(0, session + 10), (session, 0)][..how as usize].to_vec()
+            }
+        }));
+        while !scripts.is_empty() {
+            let index = prng.below(scripts.len() as u64) as usize;
+            let (requested, granted) = scripts[index].pop().unwrap();
+            tracker.reconnect(requested, granted, 5000);
+            scripts.retain(|script| !script.is_empty());
+        }
+
+        let mut lost = HashSet::new();
+        for (_, kind) in tracker.take_reports().sessions {
+            match kind {
+                LabEventKind::SessionLost { session, .. } => assert!(lost.insert(session)),
+                LabEventKind::SessionResumed { session, .. } => assert!(lost.remove(&session)),
+                _ => {}
+            }
+        }
+        assert_eq!(lost, expected);
+        assert_eq!(tracker.open_waits(9000), []);
+    }
+}
+
+#[test]
+fn next_wait_continues_one_that_lost_a_request_if_it_is_longer_than_the_pause() {
+    for (xid, op, to_ms, from_ms) in [
+        (1, SET_DATA, 1201, 100),
+        (1, SET_DATA, 1200, 1100),
+        (1, GET_DATA, 1201, 100),
+        (-2, PING, 1201, 1100),
+        (1, SASL, 1201, 1100),
+    ] {
+        let mut tracker = after_lost_request(xid, op);
+        let id = tracker.reconnect(9, 9, 1000);
+        assert_eq!(tracker.ended(), [(1, 100, 1000, false)]);
+
+        tracker.call(id, 2, SET_DATA, 1100, to_ms);
+        let node = if from_ms == 100 { 1 } else { 2 };
+        assert_eq!(tracker.ended(), [(node, from_ms, to_ms, false)]);
+    }
+}
+
+#[test]
+fn answered_request_prevents_the_continuation_unless_it_is_less_than_the_lost_one() {
+    for (lost, xid, answered, is_continued) in [
+        (SET_DATA, 2, SET_DATA, false),
+        (SET_DATA, 2, GET_DATA, true),
+        (GET_DATA, 2, GET_DATA, false),
+        (GET_DATA, 2, SET_DATA, false),
+        (GET_DATA, -2, PING, true),
+        (GET_DATA, 2, SASL, true),
+    ] {
+        let mut tracker = after_lost_request(1, lost);
+        let id = tracker.reconnect(9, 9, 1000);
+        tracker.call(id, xid, answered, 1010, 1011);
+        tracker.ended();
+
+        tracker.close(id, 1_100_000);
+        tracker.reconnect(9, 9, 3000);
+        let expected = if is_continued {
+            (1, 100, 3000, false)
+        } else {
+            (2, 1100, 3000, false)
+        };
+        assert_eq!(tracker.ended(), [expected]);
+    }
+}
+
+#[test]
+fn steady_reads_after_a_lost_write_do_not_extend_the_wait() {
+    let mut tracker = after_lost_request(1, SET_DATA);
+    let id = tracker.reconnect(9, 9, 1000);
+    for xid in 0..100 {
+        let from_ms = 1001 + 10 * xid as u64;
+        tracker.call(id, xid, GET_DATA, from_ms, from_ms + 9);
+    }
+    assert_eq!(tracker.ended(), [(1, 100, 1010, false)]);
 }
 
 #[test]
@@ -139,26 +330,28 @@ fn new_handshake_ends_the_wait_on_a_connection_whose_end_is_late() {
         }
         tracker.grant(second, 9, 1010);
         tracker.close(first, closed_ms * 1000);
-        assert_eq!(tracker.ended_ms(), [(1, 100, 1010)]);
+        assert_eq!(tracker.ended(), [(1, 100, 1010, false)]);
 
         tracker.close(second, 6_000_000);
-        let third = tracker.greet(3, 9, 6001);
-        tracker.grant(third, 9, 6002);
-        assert_eq!(tracker.ended_ms(), []);
+        tracker.reconnect(9, 9, 6002);
+        assert_eq!(tracker.ended(), []);
     }
 }
 
 #[test]
-fn closed_session_does_not_wait_and_a_new_one_waits_for_its_handshake() {
-    let mut tracker = WaitTracker::default();
-    let first = tracker.connect(1, 9);
-    tracker.on_sent(first, &request(1, CLOSE_SESSION, 0), 0);
-    tracker.close(first, 1000);
+fn closed_session_neither_waits_nor_is_lost() {
+    for is_answered in [false, true] {
+        let mut tracker = WaitTracker::default();
+        let id = tracker.connect(1, 9);
+        tracker.on_sent(id, &request(1, CLOSE_SESSION, 0), 0);
+        if is_answered {
+            tracker.on_received(id, &response(1, 0), 500);
+        }
+        tracker.close(id, 1000);
 
-    for (node, session) in [(2, 9), (3, 0)] {
-        let next = tracker.greet(node, session, 5000);
-        tracker.grant(next, 0, 5200);
-        assert_eq!(tracker.ended_ms(), [(node, 5000, 5200)]);
+        tracker.reconnect(0, 10, 9000);
+        let reports = tracker.take_reports();
+        assert!(rows(&reports).is_empty() && session_changes(&reports).is_empty());
     }
 }
 
@@ -170,44 +363,153 @@ fn idle_client_waits_only_from_noticing_that_the_server_has_closed() {
         if has_server_closed {
             tracker.on_server_closed(first, 1_000_000);
         }
-        assert!(!tracker.has_lost_sessions());
+        assert_eq!(tracker.expected_for_us(), None);
         tracker.on_client_closed(first, 3_000_000);
-        assert_eq!(tracker.has_lost_sessions(), has_server_closed);
+        assert_eq!(tracker.expected_for_us().is_some(), has_server_closed);
 
         let second = tracker.greet(1, 9, 4000);
-        tracker.grant(second, 0, 4100);
-        assert_eq!(tracker.ended_ms(), [(1, from_ms, 4100)]);
-        assert!(!tracker.has_lost_sessions());
+        tracker.grant(second, 9, 4100);
+        assert_eq!(tracker.ended(), [(1, from_ms, 4100, false)]);
     }
 }
 
 #[test]
-fn wait_ends_when_the_clients_of_its_own_endpoint_exit() {
-    for (endpoint, has_ended) in [(0, true), (1, false)] {
+fn expired_response_loses_the_session_and_does_not_end_the_wait() {
+    let mut tracker = WaitTracker::default();
+    let id = tracker.connect(1, 9);
+    tracker.on_sent(id, &request(1, SET_DATA, 0), 100_000);
+    let expired = framed(&[
+        &1_i32.to_be_bytes(),
+        &[0; 8],
+        &SESSION_EXPIRED.to_be_bytes(),
+    ]);
+    tracker.on_received(id, &expired, 200_000);
+    tracker.on_client_closed(id, 200_000);
+
+    tracker.reconnect(0, 10, 700);
+    let reports = tracker.take_reports();
+    assert_eq!(rows(&reports), [(1, 100, 700, false)]);
+    assert_eq!(session_changes(&reports), ["lost 0x9 at 0"]);
+}
+
+#[test]
+fn exit_ends_the_wait_and_loses_only_an_overdue_session() {
+    for (seen_ms, is_lost) in [(TIMEOUT_MS - 1, false), (TIMEOUT_MS, true)] {
+        let mut tracker = after_lost_request(1, SET_DATA);
+        tracker.review(seen_ms * 1000, &[OwnerId::Process(8, 1)], true);
+        tracker.review((seen_ms + 50) * 1000, &[PROCESS], true);
+
+        let reports = tracker.take_reports();
+        assert_eq!(rows(&reports), [(1, 100, seen_ms, false)]);
+        assert_eq!(session_changes(&reports).len(), usize::from(is_lost));
+        assert_eq!(tracker.open_waits(9000), []);
+    }
+}
+
+#[test]
+fn wait_ends_when_its_own_application_exits() {
+    for (endpoint, has_ended) in [(20, true), (21, false)] {
         let mut tracker = WaitTracker::default();
-        let id = tracker.connect(1, 9);
+        let id = tracker.open(Some(Owner::of_user(OwnerId::App(20), "web")), NodeId(1), 0);
+        assert!(!tracker.on_sent(id, &handshake(0, &[0; 16]), 0));
+        tracker.grant(id, 9, 0);
         tracker.on_sent(id, &request(1, SET_DATA, 0), 0);
-        tracker.on_clients_exited(endpoint, 1_000_000);
+
+        tracker.on_app_exited(endpoint, 1_000_000);
         assert_eq!(
-            tracker.ended_ms(),
-            Vec::from_iter(has_ended.then_some((1, 0, 1000)))
+            tracker.ended(),
+            Vec::from_iter(has_ended.then_some((1, 0, 1000, false)))
         );
-        assert_eq!(tracker.pending(u64::MAX).is_empty(), has_ended);
+        assert_eq!(tracker.open_waits(9000).is_empty(), has_ended);
     }
 }
 
 #[test]
-fn failed_handshake_is_timed_and_noted_unless_it_is_a_probe() {
-    for (password, count) in [(PROBE_PASSWORD, 0), (&[0; 16], 1)] {
+fn client_is_expected_for_its_timeout_and_10_s_without_a_disturbance() {
+    for (timeout_ms, expected_us) in [(9_999, EXPECTED_MIN_US), (10_001, 10_001_000)] {
         let mut tracker = WaitTracker::default();
-        let id = tracker.open(0, NodeId(1), 0);
-        tracker.on_sent(id, &framed(&[&[0; 24], &16_i32.to_be_bytes(), password]), 0);
-        tracker.on_client_closed(id, 2_000_000);
-        assert_eq!(
-            (tracker.ended_ms().len(), tracker.hidden.len()),
-            (count, count)
-        );
+        let id = tracker.greet(1, 0, 0);
+        tracker.grant_for(id, 9, timeout_ms, 0);
+        tracker.close(id, 400_000);
+        let rejected = tracker.greet(2, 9, 900);
+        tracker.close(rejected, 900_000);
+
+        tracker.review(60_000_000, &[], true);
+        tracker.review(60_000_000 + expected_us - 1, &[], false);
+        assert_eq!(tracker.expected_for_us(), Some(expected_us));
+
+        tracker.review(60_000_000 + expected_us, &[], false);
+        let reports = tracker.take_reports();
+        assert_eq!(rows(&reports), [(1, 400, 900, true)]);
+        assert_eq!(session_changes(&reports), ["lost 0x9 at 0"]);
+
+        tracker.reconnect(9, 9, 80_000);
+        assert_eq!(session_changes(&tracker.take_reports()), ["resumed 0x9"]);
     }
+}
+
+#[test]
+fn end_of_a_run_makes_an_open_wait_a_lower_bound() {
+    let tracker = after_lost_request(1, SET_DATA);
+    for (end_ms, losses) in [(TIMEOUT_MS - 1, 0), (TIMEOUT_MS, 1)] {
+        let reports = tracker.unfinished(end_ms * 1000);
+        assert_eq!(rows(&reports), [(1, 100, end_ms, true)]);
+        assert_eq!(session_changes(&reports).len(), losses);
+    }
+}
+
+#[test]
+fn failed_first_handshake_waits_on_unless_its_owner_is_unknown_or_gone() {
+    for (owner, ended, open) in [
+        (
+            Some(Owner::of_user(PROCESS, "java")),
+            None,
+            Some((1, 0, 3000, false)),
+        ),
+        (Some(Owner::unknown()), Some((1, 0, 2000, true)), None),
+        (None, None, None),
+    ] {
+        let mut tracker = WaitTracker::default();
+        let id = tracker.greet_as(owner, 1, 0, 0);
+        tracker.on_client_closed(id, 2_000_000);
+        assert_eq!(tracker.ended(), Vec::from_iter(ended));
+        assert_eq!(tracker.open_waits(3000), Vec::from_iter(open));
+    }
+}
+
+#[test]
+fn first_session_of_a_name_is_reported_once_even_if_the_owner_is_found_late() {
+    let mut tracker = WaitTracker::default();
+    for session in [9, 10] {
+        let id = tracker.open(None, NodeId(1), 0);
+        assert!(tracker.on_sent(id, &handshake(0, &[0; 16]), 0));
+        tracker.grant(id, session, 1);
+        tracker.set_owner(id, Some(Owner::of_user(PROCESS, "workload")), 2000);
+    }
+
+    let client = "app workload".to_owned();
+    assert_eq!(
+        tracker.take_reports().sessions,
+        [(2000, LabEventKind::FirstSession { client })]
+    );
+}
+
+#[test]
+fn probe_and_its_reconnects_are_ignored() {
+    let mut tracker = WaitTracker::default();
+    let id = tracker.open(None, NodeId(1), 0);
+    assert!(!tracker.on_sent(id, &handshake(0, PROBE_PASSWORD), 0));
+    assert_eq!(tracker.open_waits(500), []);
+    tracker.grant(id, 9, 500);
+
+    let id = tracker.greet(1, 9, 1000);
+    tracker.close(id, 2_000_000);
+    let id = tracker.greet(1, 9, 3000);
+    tracker.grant(id, 0, 9000);
+
+    let reports = tracker.take_reports();
+    assert!(rows(&reports).is_empty() && reports.sessions.is_empty());
+    assert_eq!(tracker.open_waits(9500), []);
 }
 
 #[test]
@@ -218,30 +520,37 @@ fn other_protocols_are_not_timed_and_only_tls_is_noted() {
         (b"\x16\x03\x01", true),
     ] {
         let mut tracker = WaitTracker::default();
-        let id = tracker.open(0, NodeId(1), 0);
+        let id = tracker.open(Some(Owner::unknown()), NodeId(1), 0);
         tracker.on_sent(id, bytes, 0);
         tracker.on_sent(id, &request(1, SET_DATA, 40), 0);
         tracker.close(id, 9_000_000);
-        assert_eq!(tracker.ended_ms(), []);
+        assert_eq!(tracker.ended(), []);
         assert_eq!(tracker.hidden.contains(&HiddenWaits::Tls), is_tls);
     }
 }
 
 #[test]
-fn only_the_oldest_lost_sessions_are_forgotten() {
-    for (count, is_remembered) in [(LOST_SESSIONS_MAX, true), (LOST_SESSIONS_MAX + 1, false)] {
-        let mut tracker = WaitTracker::default();
-        for session in 1..=count as i64 {
-            let id = tracker.connect(1, session);
-            tracker.close(id, session as u64);
-        }
-
-        for (session, waits) in [(1, is_remembered), (count as i64 - 1, true)] {
-            let id = tracker.greet(2, session, 9000);
-            tracker.grant(id, session, 9000);
-            assert_eq!(tracker.take_ended().len(), usize::from(waits));
-        }
+fn client_beyond_the_maximum_is_reported_as_a_lower_bound() {
+    let mut tracker = WaitTracker::default();
+    let ids = Vec::from_iter((0..=WAITING_MAX as i64).map(|index| tracker.connect(1, index + 1)));
+    for id in &ids[1..] {
+        tracker.close(*id, 0);
     }
+    assert_eq!(tracker.ended(), []);
+
+    tracker.close(ids[0], 0);
+    assert_eq!(tracker.ended(), [(1, 0, 0, true)]);
+}
+
+#[test]
+fn only_old_sessions_are_forgotten() {
+    let mut sessions = RecentSessions::default();
+    let count = 2 * RECENT_SESSIONS as i64;
+    (0..count).for_each(|session| sessions.insert(session, ()));
+    assert!(sessions.contains(0));
+
+    sessions.insert(count, ());
+    assert!(!sessions.contains(count / 2 - 1) && sessions.contains(count / 2));
 }
 
 #[test]
@@ -249,16 +558,17 @@ fn arbitrary_bytes_cause_no_panic() {
     let mut prng = Prng::new(2);
     let mut tracker = WaitTracker::default();
     for round in 0..2000 {
-        let id = tracker.open(0, NodeId(1), round);
+        let id = tracker.open(Some(Owner::of_user(PROCESS, "java")), NodeId(1), round);
         for _ in 0..6 {
             let bytes = (0..prng.below(50)).map(|_| *prng.pick(&[0, 0, 0, 0, 0, 0, 1, 9, 255]));
             let bytes = Vec::from_iter(bytes);
             match prng.below(2) {
-                0 => tracker.on_sent(id, &bytes, round),
+                0 => _ = tracker.on_sent(id, &bytes, round),
                 _ => tracker.on_received(id, &bytes, round),
             }
         }
         tracker.close(id, round);
     }
-    assert_eq!(tracker.pending(u64::MAX), []);
+    tracker.review(2000, &[PROCESS], false);
+    assert_eq!(tracker.open_waits(9000), []);
 }

@@ -1,37 +1,45 @@
-//! State machine without I/O that times the clients' waits from the bytes of their connections.
+//! State machine without I/O that follows clients through the bytes of their connections.
 //!
-//! A wait lasts from a request until its response. If the connection is lost, the wait lasts until
-//! any server answers the session's next handshake. It belongs to the server on which it began.
-//! An idle client that leaves by itself, or has not noticed the loss, does not wait.
+//! A wait lasts from a request until its response, or from a lost connection until the client has a
+//! session again. It belongs to the server on which it began. An idle client that leaves by itself,
+//! or has not noticed the loss, does not wait.
+//!
+//! A connection has its client from a successful handshake on. Between connections, the client is
+//! one of the [`AbsentClients`].
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use hashbrown::HashMap;
+use zkd_proto::error::ErrorCode;
 use zkd_proto::record::opcode::OpCode;
-use zklab_base::event::ClientWait;
 use zklab_base::id::NodeId;
 
+use super::absent::{AbsentClients, WaitingClient};
+use super::client::{Client, RequestKind, WaitStart};
 use super::framing::{Boundary, Framing, MessageHead};
+use super::log::{ClientLog, ClientReports};
+use super::owner::{Owner, OwnerId};
+use super::recent::RecentSessions;
 
-/// Length from which a wait is reported, in microseconds. Shorter ones are ordinary latency.
-pub const NOTABLE_WAIT_US: u64 = 50_000;
-/// Password that tells that a handshake is the lab's own. A server ignores the
-/// password of a new session.
+/// Password that marks the handshake of one of the lab's probes. A server ignores the password of a
+/// new session.
 pub(crate) const PROBE_PASSWORD: &[u8; 16] = b"zklab probe only";
-/// Maximum number of sessions without a connection that are remembered. Most never return.
-pub(super) const LOST_SESSIONS_MAX: usize = 1 << 16;
 /// First byte of a TLS connection. That of a ZooKeeper handshake is 0, and a four-letter word or an
 /// HTTP request starts with a letter.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Offsets of the session id in a `ConnectRequest` and in a `ConnectResponse`.
+/// Offsets of the timeout, the session id and the password in a `ConnectRequest`.
+const REQUESTED_TIMEOUT_OFFSET: usize = 12;
 const REQUESTED_SESSION_OFFSET: usize = 16;
-const GRANTED_SESSION_OFFSET: usize = 8;
-/// Offset of the password in a `ConnectRequest`.
 const PASSWORD_OFFSET: usize = 28;
+/// Offsets of the timeout and the session id in a `ConnectResponse`.
+const GRANTED_TIMEOUT_OFFSET: usize = 4;
+const GRANTED_SESSION_OFFSET: usize = 8;
+/// Offset of the error code in a `ReplyHeader`.
+const ERROR_OFFSET: usize = 12;
 
 /// Identifies a connection in a [`WaitTracker`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(in crate::links) struct ConnectionId(u64);
+pub(super) struct ConnectionId(u64);
 
 /// Reason why the waits of some clients are unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,80 +48,88 @@ pub enum HiddenWaits {
     Tls,
     /// Too many packets of a connection arrived out of order.
     MissedBytes,
-    /// An attempt to open a session has failed, and nothing identifies the client's next attempt.
-    FailedFirstHandshake,
 }
 
-/// The server on which a wait began, and the time.
+/// The fields of a `ConnectRequest` that identify its client.
 #[derive(Clone, Copy, Debug)]
-struct WaitStart {
-    node: NodeId,
-    at_us: u64,
+struct Handshake {
+    session: i64,
+    timeout_us: u64,
+    is_probe: bool,
 }
 
-impl WaitStart {
-    fn until(self, to_us: u64) -> ClientWait {
-        ClientWait {
-            node: self.node,
-            from_us: self.at_us,
-            to_us: to_us.max(self.at_us),
-            client: String::new(),
-            is_lower_bound: false,
-        }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 enum Phase {
     /// The client has sent nothing.
     Opened,
     /// The client has sent a part of its handshake.
     Greeting,
     /// The server has not answered the handshake.
-    Handshake,
-    Serving,
+    Handshake(Handshake),
+    Serving(Client),
+}
+
+/// A request without a response.
+#[derive(Clone, Copy, Debug)]
+struct PendingRequest {
+    xid: i32,
+    kind: RequestKind,
+    at_us: u64,
 }
 
 #[derive(Debug)]
 struct Connection {
-    /// The endpoint of the network on which the client runs.
-    endpoint: usize,
     opened: WaitStart,
     phase: Phase,
+    /// The owner of the client's socket, if it has been searched for and the socket still existed.
+    owner: Option<Owner>,
+    is_searching_owner: bool,
     has_server_closed: bool,
-    /// The session that waits if the connection is lost, or 0.
-    session: i64,
+    /// Whether the client has asked to close its session.
+    is_closing: bool,
     requests: Framing,
     responses: Framing,
-    /// The requests without a response, each with its xid, oldest first.
-    pending: VecDeque<(i32, WaitStart)>,
+    /// Oldest first.
+    pending: VecDeque<PendingRequest>,
 }
 
-/// The waits of a lab's clients. All times are on the monotonic clock.
+impl Connection {
+    /// Returns the start of the wait for the oldest request without a response.
+    fn oldest_request(&self) -> Option<WaitStart> {
+        let at_us = self.pending.front()?.at_us;
+        Some(WaitStart {
+            at_us,
+            ..self.opened
+        })
+    }
+}
+
+/// The clients of a lab and their waits. All times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct WaitTracker {
     next_id: u64,
     connections: HashMap<ConnectionId, Connection>,
     /// The connection on which each session is served.
     served: HashMap<i64, ConnectionId>,
-    /// Since when each session without a connection has been waiting.
-    lost: HashMap<i64, WaitStart>,
-    /// Each server's longest wait of those that have ended since [`Self::take_ended`].
-    ended: BTreeMap<NodeId, ClientWait>,
+    absent: AbsentClients,
+    /// The sessions that were granted to probes.
+    probes: RecentSessions<()>,
+    log: ClientLog,
     pub(super) hidden: BTreeSet<HiddenWaits>,
 }
 
 impl WaitTracker {
-    /// Records that a client has connected to a server.
-    pub(super) fn open(&mut self, endpoint: usize, node: NodeId, at_us: u64) -> ConnectionId {
+    /// Records that a client has connected to a server. The owner may be found later.
+    pub(super) fn open(&mut self, owner: Option<Owner>, node: NodeId, at_us: u64) -> ConnectionId {
         self.next_id += 1;
         let id = ConnectionId(self.next_id);
         let connection = Connection {
-            endpoint,
             opened: WaitStart { node, at_us },
             phase: Phase::Opened,
+            owner,
+            is_searching_owner: false,
             has_server_closed: false,
-            session: 0,
+            is_closing: false,
             requests: Framing::default(),
             responses: Framing::default(),
             pending: VecDeque::new(),
@@ -122,41 +138,67 @@ impl WaitTracker {
         id
     }
 
-    /// Processes bytes that the client has sent.
-    pub(super) fn on_sent(&mut self, id: ConnectionId, mut bytes: &[u8], at_us: u64) {
+    /// Processes bytes that the client has sent. Returns true if they contain the handshake of an
+    /// unknown client, whose owner the caller must pass to [`Self::set_owner`].
+    pub(super) fn on_sent(&mut self, id: ConnectionId, mut bytes: &[u8], at_us: u64) -> bool {
         let Some(connection) = self.connections.get_mut(&id) else {
-            return;
+            return false;
         };
-        match (connection.phase, bytes.first()) {
+        match (&connection.phase, bytes.first()) {
             (Phase::Opened, Some(0)) => connection.phase = Phase::Greeting,
             (Phase::Opened, Some(&first)) => {
                 (self.hidden).extend((first == TLS_HANDSHAKE).then_some(HiddenWaits::Tls));
-                return self.forget(id);
+                self.forget(id);
+                return false;
             }
             _ => {}
         }
 
+        let mut needs_owner = false;
         while let Some(boundary) = connection.requests.next(&mut bytes) {
             let Boundary::Head(head) = boundary else {
                 continue;
             };
 
-            if connection.phase == Phase::Greeting {
-                if head.has_at(PASSWORD_OFFSET, PROBE_PASSWORD) {
-                    return self.forget(id);
-                }
-                connection.phase = Phase::Handshake;
-                connection.session = head.long_at(REQUESTED_SESSION_OFFSET);
-                let start = self.lost.remove(&connection.session);
-                (connection.pending).push_back((0, start.unwrap_or(connection.opened)));
+            if matches!(connection.phase, Phase::Greeting) {
+                let session = head.long_at(REQUESTED_SESSION_OFFSET);
+                let is_probe =
+                    head.has_at(PASSWORD_OFFSET, PROBE_PASSWORD) || self.probes.contains(session);
+                let is_known =
+                    self.served.contains_key(&session) || self.absent.has_session(session);
+
+                needs_owner = !is_probe && !is_known && connection.owner.is_none();
+                connection.is_searching_owner = needs_owner;
+                connection.phase = Phase::Handshake(Handshake {
+                    session,
+                    timeout_us: timeout_at(&head, REQUESTED_TIMEOUT_OFFSET),
+                    is_probe,
+                });
                 continue;
             }
 
-            let node = connection.opened.node;
-            (connection.pending).push_back((head.int_at(0), WaitStart { node, at_us }));
-            if head.int_at(4) == OpCode::CloseSession.code() {
-                self.served.remove(&std::mem::take(&mut connection.session));
+            let xid = head.int_at(0);
+            let code = head.int_at(4);
+            let kind = RequestKind::of(xid, code);
+            (connection.pending).push_back(PendingRequest { xid, kind, at_us });
+            connection.is_closing |= code == OpCode::CloseSession.code();
+        }
+        needs_owner
+    }
+
+    /// Records the result of the search for a connection's owner: `None` if its socket was gone.
+    pub(super) fn set_owner(&mut self, id: ConnectionId, owner: Option<Owner>, at_us: u64) {
+        let Some(connection) = self.connections.get_mut(&id) else {
+            return;
+        };
+        connection.is_searching_owner = false;
+
+        match &mut connection.phase {
+            Phase::Serving(client) => {
+                client.owner = owner.unwrap_or_else(Owner::unknown);
+                self.log.record_name(&client.owner.name, at_us);
             }
+            _ => connection.owner = owner,
         }
     }
 
@@ -168,147 +210,265 @@ impl WaitTracker {
             let Boundary::End(head) = boundary else {
                 continue;
             };
-            if connection.phase != Phase::Serving {
+            let Phase::Serving(client) = &mut connection.phase else {
                 self.on_handshake_answered(id, &head, at_us);
+                continue;
+            };
+
+            // The request stays unanswered until the client has another session.
+            if head.int_at(ERROR_OFFSET) == ErrorCode::SessionExpired.code() {
+                self.log.record_loss(client, at_us);
                 continue;
             }
 
             // A watch event has no request, and the response to a ping can overtake others.
-            let index = (connection.pending.iter()).position(|(xid, _)| *xid == head.int_at(0));
-            if let Some((_, start)) = index.and_then(|index| connection.pending.remove(index)) {
-                self.end_wait(start, at_us);
+            let xid = head.int_at(0);
+            let index = (connection.pending.iter()).position(|request| request.xid == xid);
+            if let Some(request) = index.and_then(|index| connection.pending.remove(index)) {
+                let start = WaitStart {
+                    at_us: request.at_us,
+                    ..connection.opened
+                };
+                self.log.reports.add_wait(client, start, at_us);
+                client.on_response(request.kind, at_us);
             }
         }
     }
 
     fn on_handshake_answered(&mut self, id: ConnectionId, head: &MessageHead, at_us: u64) {
-        let connection = (self.connections.get_mut(&id)).expect("the caller has found it");
-        connection.phase = Phase::Serving;
-        let granted = head.long_at(GRANTED_SESSION_OFFSET);
-        let requested = std::mem::replace(&mut connection.session, granted);
-        let own_start = connection.pending.pop_front().map(|(_, start)| start);
-
-        // The end of the session's last connection can be seen after this handshake, or never.
-        if let Some(previous) = self.served.remove(&requested) {
-            self.close(previous, at_us);
-        }
-        for start in own_start.into_iter().chain(self.lost.remove(&requested)) {
-            self.end_wait(start, at_us);
-        }
+        let mut connection = (self.connections.remove(&id)).expect("the caller has found it");
+        let Phase::Handshake(handshake) = connection.phase else {
+            return;
+        };
 
         // The response for an expired session has no id.
-        if granted != 0 {
-            self.served.insert(granted, id);
+        let granted = head.long_at(GRANTED_SESSION_OFFSET);
+        if handshake.is_probe {
+            if granted != 0 {
+                self.probes.insert(granted, ());
+            }
+            return;
         }
+
+        // The end of the session's last connection can be seen after this handshake, or never.
+        for session in [handshake.session, granted] {
+            if let Some(previous) = self.served.get(&session) {
+                self.close(*previous, at_us);
+            }
+        }
+
+        let mut waiting = self.take_client(&connection, handshake, at_us);
+        if granted == 0 {
+            if waiting.client.session == handshake.session {
+                self.log.record_loss(&waiting.client, at_us);
+                waiting.client.session = 0;
+            }
+            return self.absent.add_waiting(waiting, &mut self.log);
+        }
+
+        let mut client = waiting.client;
+        if client.session != granted {
+            self.log.record_loss(&client, at_us);
+        }
+        self.log.record_grant(granted, at_us);
+        if !connection.is_searching_owner {
+            self.log.record_name(&client.owner.name, at_us);
+        }
+        self.log.reports.add_wait(&client, waiting.start, at_us);
+
+        client.on_reconnected(waiting.start, waiting.lost_request, at_us);
+        client.session = granted;
+        client.timeout_us = timeout_at(head, GRANTED_TIMEOUT_OFFSET);
+        connection.phase = Phase::Serving(client);
+        self.served.insert(granted, id);
+        self.connections.insert(id, connection);
+    }
+
+    /// Returns the client whose handshake has ended: the one that has its session, or else one of
+    /// the same owner that lacks a connection, or else a new one.
+    fn take_client(
+        &mut self,
+        connection: &Connection,
+        handshake: Handshake,
+        at_us: u64,
+    ) -> WaitingClient {
+        let owner = connection.owner.clone().unwrap_or_else(Owner::unknown);
+        let known = (self
+            .absent
+            .take_by_session(handshake.session, connection.opened))
+        .or_else(|| self.absent.take_by_owner(owner.id?, at_us));
+        let mut waiting = known.unwrap_or_else(|| {
+            let client = Client::new(owner, handshake.timeout_us);
+            WaitingClient::new(client, connection.opened, at_us)
+        });
+
+        waiting.start.at_us = waiting.start.at_us.min(connection.opened.at_us);
+        waiting.last_attempt_us = at_us;
+        waiting
     }
 
     /// Records that the client has closed a connection.
     pub(super) fn on_client_closed(&mut self, id: ConnectionId, at_us: u64) {
-        match self.connections.get(&id) {
-            Some(left) if left.pending.is_empty() && !left.has_server_closed => self.forget(id),
-            _ => self.close(id, at_us),
+        let has_left = self.connections.get(&id).is_some_and(|connection| {
+            let is_idle = connection.pending.is_empty() && !connection.has_server_closed;
+            is_idle && matches!(connection.phase, Phase::Serving(_))
+        });
+        if has_left {
+            self.end_client(id, at_us);
+        } else {
+            self.close(id, at_us);
         }
     }
 
     /// Records that the server's end of a connection has reached the client's socket.
     pub(super) fn on_server_closed(&mut self, id: ConnectionId, at_us: u64) {
         match self.connections.get_mut(&id) {
-            Some(idle) if idle.pending.is_empty() => idle.has_server_closed = true,
-            _ => self.close(id, at_us),
-        }
-    }
-
-    /// Ends the waits of an endpoint's clients, which have exited. Their last packets may be lost.
-    pub(super) fn on_clients_exited(&mut self, endpoint: usize, at_us: u64) {
-        let own = (self.connections.iter()).filter(|(_, open)| open.endpoint == endpoint);
-        for id in Vec::from_iter(own.map(|(id, _)| *id)) {
-            if let Some((_, start)) = self.connections[&id].pending.front() {
-                self.end_wait(*start, at_us);
+            Some(idle) if idle.pending.is_empty() && matches!(idle.phase, Phase::Serving(_)) => {
+                idle.has_server_closed = true;
             }
-            self.forget(id);
+            _ => self.close(id, at_us),
         }
     }
 
     /// Records that a connection is lost.
     pub(super) fn close(&mut self, id: ConnectionId, at_us: u64) {
-        let Some(connection) = self.connections.remove(&id) else {
+        if (self.connections.get(&id)).is_some_and(|connection| connection.is_closing) {
+            return self.end_client(id, at_us);
+        }
+        let Some(connection) = self.forget(id) else {
             return;
         };
 
-        // The wait ends here if the session never returns. Otherwise it is reported again.
-        let oldest = connection.pending.front().map(|(_, start)| *start);
-        if let Some(start) = oldest {
-            self.end_wait(start, at_us);
-        }
+        let start = connection.oldest_request().unwrap_or(WaitStart {
+            at_us,
+            ..connection.opened
+        });
+        let lost_request = connection.pending.iter().map(|request| request.kind).max();
 
-        let session = connection.session;
-        if session == 0 && connection.phase == Phase::Handshake {
-            self.hidden.insert(HiddenWaits::FailedFirstHandshake);
-        }
-        if self.served.get(&session) == Some(&id) {
-            self.served.remove(&session);
-        }
-        if session != 0 && !self.served.contains_key(&session) {
-            let node = connection.opened.node;
-            self.remember(session, oldest.unwrap_or(WaitStart { node, at_us }));
-        }
-    }
-
-    /// Stops timing a connection.
-    pub(super) fn forget(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.remove(&id)
-            && self.served.get(&connection.session) == Some(&id)
-        {
-            self.served.remove(&connection.session);
-        }
-    }
-
-    fn remember(&mut self, session: i64, start: WaitStart) {
-        if self.lost.len() >= LOST_SESSIONS_MAX {
-            let mut sessions = Vec::from_iter(self.lost.drain());
-            sessions.sort_unstable_by_key(|(_, start)| start.at_us);
-            self.lost.extend(sessions.split_off(LOST_SESSIONS_MAX / 2));
-        }
-
-        let known = self.lost.entry(session).or_insert(start);
-        if start.at_us < known.at_us {
-            *known = start;
-        }
-    }
-
-    fn end_wait(&mut self, start: WaitStart, at_us: u64) {
-        keep_longest(&mut self.ended, start.until(at_us));
-    }
-
-    /// Returns each server's longest wait of those that have ended since the last call.
-    pub(super) fn take_ended(&mut self) -> Vec<ClientWait> {
-        std::mem::take(&mut self.ended).into_values().collect()
-    }
-
-    /// Returns true if a session has lost its connection, and has not returned.
-    pub(super) fn has_lost_sessions(&self) -> bool {
-        !self.lost.is_empty()
-    }
-
-    /// Returns each server's longest wait of those that have not ended at `now_us`.
-    pub(super) fn pending(&self, now_us: u64) -> Vec<ClientWait> {
-        let mut longest = BTreeMap::new();
-        for connection in self.connections.values() {
-            if let Some((_, start)) = connection.pending.front() {
-                keep_longest(&mut longest, start.until(now_us));
+        match connection.phase {
+            Phase::Opened | Phase::Greeting => {}
+            Phase::Handshake(handshake) => self.on_handshake_failed(&connection, handshake, at_us),
+            Phase::Serving(client) => {
+                let mut waiting = WaitingClient::new(client, start, at_us);
+                waiting.lost_request = lost_request.unwrap_or(RequestKind::Internal);
+                self.absent.add_waiting(waiting, &mut self.log);
             }
         }
-        longest.into_values().collect()
+    }
+
+    fn on_handshake_failed(&mut self, connection: &Connection, handshake: Handshake, at_us: u64) {
+        let has_client = connection.owner.is_some() || self.absent.has_session(handshake.session);
+        if has_client && !handshake.is_probe && !self.served.contains_key(&handshake.session) {
+            let waiting = self.take_client(connection, handshake, at_us);
+            self.absent.add_waiting(waiting, &mut self.log);
+        }
+    }
+
+    /// Ends a connection whose client does not wait for another one.
+    fn end_client(&mut self, id: ConnectionId, at_us: u64) {
+        let Some(connection) = self.forget(id) else {
+            return;
+        };
+        let oldest = connection.oldest_request();
+        let Phase::Serving(mut client) = connection.phase else {
+            return;
+        };
+
+        if let Some(start) = oldest {
+            self.log.reports.add_wait(&client, start, at_us);
+        }
+        if connection.is_closing && oldest.is_none() {
+            client.session = 0;
+        }
+        self.absent.add_departed(client, at_us, &mut self.log);
+    }
+
+    /// Stops timing a connection, and returns it.
+    fn forget(&mut self, id: ConnectionId) -> Option<Connection> {
+        let connection = self.connections.remove(&id)?;
+        if let Phase::Serving(client) = &connection.phase {
+            self.served.remove(&client.session);
+        }
+        Some(connection)
+    }
+
+    /// Stops timing a connection, and does not expect its client.
+    pub(super) fn ignore(&mut self, id: ConnectionId) {
+        self.forget(id);
+    }
+
+    /// Ends the waits of an application, which has exited. Its last packets may be lost.
+    pub(super) fn on_app_exited(&mut self, endpoint: usize, at_us: u64) {
+        let app = OwnerId::App(endpoint);
+        let own = self.connections.iter().filter(|(_, connection)| {
+            (connection.owner.as_ref()).is_some_and(|owner| owner.id == Some(app))
+        });
+        for id in Vec::from_iter(own.map(|(id, _)| *id)) {
+            self.close(id, at_us);
+        }
+        self.absent.on_exit(app, Some(at_us), &mut self.log);
+    }
+
+    /// Returns the owners of the clients that wait without a connection.
+    pub(super) fn absent_owners(&self) -> BTreeSet<OwnerId> {
+        self.absent.owners()
+    }
+
+    /// Ends the waits of the clients whose owners have `exited`, and of those that are no longer
+    /// expected. `is_disturbed` is true while a fault is active or the quorum is missing.
+    pub(super) fn review(&mut self, now_us: u64, exited: &[OwnerId], is_disturbed: bool) {
+        for owner in exited {
+            self.absent.on_exit(*owner, None, &mut self.log);
+        }
+        self.absent.review(now_us, is_disturbed, &mut self.log);
+    }
+
+    /// Returns the longest time for which a client without a connection is expected, if any waits.
+    pub(super) fn expected_for_us(&self) -> Option<u64> {
+        self.absent.expected_for_us()
+    }
+
+    /// Returns the waits that have ended and the changes of sessions since the last call.
+    pub(super) fn take_reports(&mut self) -> ClientReports {
+        std::mem::take(&mut self.log.reports)
+    }
+
+    /// Returns the waits that have not ended at `now_us`.
+    pub(super) fn pending(&self, now_us: u64) -> ClientReports {
+        let mut reports = ClientReports::default();
+        self.absent.add_open_waits(now_us, &mut reports);
+
+        for connection in self.connections.values() {
+            match (&connection.phase, &connection.owner) {
+                (Phase::Serving(client), _) if let Some(start) = connection.oldest_request() => {
+                    reports.add_wait(client, start, now_us);
+                }
+                (Phase::Handshake(handshake), Some(owner)) if !handshake.is_probe => {
+                    let client = Client::new(owner.clone(), handshake.timeout_us);
+                    reports.add_wait(&client, connection.opened, now_us);
+                }
+                _ => {}
+            }
+        }
+        reports
+    }
+
+    /// Returns what remains to report if the observation ends at `now_us`: the open waits as lower
+    /// bounds, and the loss of the waiting clients' overdue sessions.
+    pub(super) fn unfinished(&self, now_us: u64) -> ClientReports {
+        let mut reports = self.pending(now_us);
+        reports.mark_lower_bounds();
+
+        for client in self.absent.overdue(now_us) {
+            if !self.log.is_lost(client.session) {
+                reports.add_loss(client, now_us);
+            }
+        }
+        reports
     }
 }
 
-fn keep_longest(longest: &mut BTreeMap<NodeId, ClientWait>, wait: ClientWait) {
-    if wait.length_us() < NOTABLE_WAIT_US {
-        return;
-    }
-
-    let known = longest.entry(wait.node).or_insert(wait.clone());
-    if wait.length_us() > known.length_us() {
-        *known = wait;
-    }
+/// Returns the session timeout at this offset of a handshake, in microseconds.
+fn timeout_at(head: &MessageHead, offset: usize) -> u64 {
+    u64::try_from(head.int_at(offset)).unwrap_or(0) * 1000
 }

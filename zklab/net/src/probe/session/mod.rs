@@ -33,6 +33,7 @@ pub use self::error::SessionError;
 pub use self::event::{Response, SessionEvent, WatchEvent};
 pub use self::transport::ServerStream;
 use self::transport::Transport;
+use crate::links::waits::PROBE_PASSWORD;
 
 /// Client session, with at most one connection at a time.
 #[derive(Debug)]
@@ -43,11 +44,13 @@ pub struct Session {
     in_flight: VecDeque<(Xid, u64)>,
     request_timeout: Duration,
     has_watch_event: bool,
+    /// Whether the lab leaves the session out of the clients' waits and lost sessions.
+    is_probe: bool,
 }
 
 impl Session {
-    /// Creates a session that is not connected yet. `request_timeout` limits each handshake, and
-    /// the wait for a response in [`Self::receive`].
+    /// Creates a probe's session that is not connected yet. `request_timeout` limits each
+    /// handshake, and the wait for a response in [`Self::receive`].
     #[must_use]
     pub fn new(session_timeout: Duration, request_timeout: Duration) -> Self {
         let timeout_ms = i32::try_from(session_timeout.as_millis()).unwrap_or(i32::MAX);
@@ -57,6 +60,16 @@ impl Session {
             in_flight: VecDeque::new(),
             request_timeout,
             has_watch_event: false,
+            is_probe: true,
+        }
+    }
+
+    /// Like [`Self::new`], for a client whose waits and lost sessions the lab reports.
+    #[must_use]
+    pub fn of_workload(session_timeout: Duration, request_timeout: Duration) -> Self {
+        Self {
+            is_probe: false,
+            ..Self::new(session_timeout, request_timeout)
         }
     }
 
@@ -99,6 +112,13 @@ impl Session {
 
     fn start_handshake(&mut self, stream: Box<dyn ServerStream>) -> io::Result<Transport> {
         stream.disable_delay()?;
+        if self.is_probe && self.id().is_none() {
+            self.client.set_session(SessionState {
+                passwd: Bytes::from_static(PROBE_PASSWORD),
+                ..self.session_state()
+            });
+        }
+
         let mut transport = Transport::new(stream);
         self.client.on_connected();
         transport.queue(&self.client.take_output());

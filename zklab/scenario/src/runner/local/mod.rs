@@ -147,6 +147,8 @@ impl Site for LocalSite {
             run.record.servers.entry(node).or_insert(version);
         }
 
+        executor.record_unfinished_waits().await;
+
         // Copy the events now, because the teardown that follows is not part of the run.
         let has_rotation = run
             .driver

@@ -1,0 +1,177 @@
+//! Follows the clients that have no connection, until they return, exit or are no longer expected.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::client::{Client, RequestKind, WaitStart};
+use super::log::{ClientLog, ClientReports};
+use super::owner::OwnerId;
+use super::recent::RecentSessions;
+
+/// Shortest time for which a client is expected while nothing keeps it away, in microseconds.
+pub(super) const EXPECTED_MIN_US: u64 = 10_000_000;
+/// Maximum number of waiting clients. The lab does not expect a further one.
+pub(super) const WAITING_MAX: usize = 1 << 16;
+
+/// A client that waits for a session.
+#[derive(Debug)]
+pub(super) struct WaitingClient {
+    pub(super) client: Client,
+    pub(super) start: WaitStart,
+    /// The most significant request that the client's last connection has left unanswered.
+    pub(super) lost_request: RequestKind,
+    /// The end of the client's last connection, with or without a session.
+    pub(super) last_attempt_us: u64,
+    /// The last time at which the owner was seen to run.
+    seen_running_us: u64,
+}
+
+impl WaitingClient {
+    pub(super) fn new(client: Client, start: WaitStart, at_us: u64) -> Self {
+        Self {
+            client,
+            start,
+            lost_request: RequestKind::Internal,
+            last_attempt_us: at_us,
+            seen_running_us: 0,
+        }
+    }
+
+    fn expected_for_us(&self) -> u64 {
+        self.client.timeout_us.max(EXPECTED_MIN_US)
+    }
+}
+
+/// The clients without a connection.
+#[derive(Debug, Default)]
+pub(super) struct AbsentClients {
+    /// By session and 0, or by 0 and a serial number for a client without a session.
+    waiting: BTreeMap<(i64, u64), WaitingClient>,
+    last_serial: u64,
+    /// The clients that do not wait, but may resume their sessions.
+    departed: RecentSessions<Client>,
+    /// The last time at which a fault was active or the quorum was missing.
+    disturbed_us: u64,
+}
+
+impl AbsentClients {
+    /// Returns true if one of the clients has this session.
+    pub(super) fn has_session(&self, session: i64) -> bool {
+        self.waiting.contains_key(&(session, 0)) || self.departed.contains(session)
+    }
+
+    /// Adds a client that waits. Nothing identifies the next attempt of one without a session and
+    /// an owner, so its wait ends here.
+    pub(super) fn add_waiting(&mut self, waiting: WaitingClient, log: &mut ClientLog) {
+        let client = &waiting.client;
+        let is_anonymous = client.session == 0 && client.owner.id.is_none();
+        if is_anonymous || self.waiting.len() >= WAITING_MAX {
+            let at_us = waiting.last_attempt_us;
+            return self.stop_expecting(waiting, at_us, log);
+        }
+
+        self.last_serial += 1;
+        let key = match client.session {
+            0 => (0, self.last_serial),
+            session => (session, 0),
+        };
+        self.waiting.insert(key, waiting);
+    }
+
+    /// Adds a client that has left, has exited or is no longer expected.
+    pub(super) fn add_departed(&mut self, client: Client, at_us: u64, log: &mut ClientLog) {
+        if client.is_overdue(at_us) {
+            log.record_loss(&client, at_us);
+        }
+        if client.session != 0 {
+            self.departed.insert(client.session, client);
+        }
+    }
+
+    fn stop_expecting(&mut self, waiting: WaitingClient, at_us: u64, log: &mut ClientLog) {
+        (log.reports).add_lower_bound(&waiting.client, waiting.start, waiting.last_attempt_us);
+        self.add_departed(waiting.client, at_us, log);
+    }
+
+    /// Removes the client that has this session. One that had left waits from `attempt` on.
+    pub(super) fn take_by_session(
+        &mut self,
+        session: i64,
+        attempt: WaitStart,
+    ) -> Option<WaitingClient> {
+        self.waiting.remove(&(session, 0)).or_else(|| {
+            let client = self.departed.remove(session)?;
+            Some(WaitingClient::new(client, attempt, attempt.at_us))
+        })
+    }
+
+    /// Removes the owner's client that a new session continues: the one that has waited longest.
+    /// Clients that need a new session come before those that can still resume theirs.
+    pub(super) fn take_by_owner(&mut self, owner: OwnerId, now_us: u64) -> Option<WaitingClient> {
+        let own = (self.waiting.iter()).filter(|(_, other)| other.client.owner.id == Some(owner));
+        let (&key, _) = own.min_by_key(|(_, waiting)| {
+            let client = &waiting.client;
+            (
+                client.session != 0,
+                !client.is_overdue(now_us),
+                waiting.start.at_us,
+            )
+        })?;
+        self.waiting.remove(&key)
+    }
+
+    /// Returns the owners of the waiting clients.
+    pub(super) fn owners(&self) -> BTreeSet<OwnerId> {
+        let owners = self.waiting.values().map(|waiting| waiting.client.owner.id);
+        owners.flatten().collect()
+    }
+
+    /// Ends the waits of an owner's clients. If the time of its exit is unknown, they end when the
+    /// owner was last seen.
+    pub(super) fn on_exit(&mut self, owner: OwnerId, exit_us: Option<u64>, log: &mut ClientLog) {
+        let is_own = |_: &_, waiting: &mut WaitingClient| waiting.client.owner.id == Some(owner);
+        for (_, waiting) in Vec::from_iter(self.waiting.extract_if(.., is_own)) {
+            let to_us = exit_us.unwrap_or(waiting.seen_running_us.max(waiting.last_attempt_us));
+            log.reports.add_wait(&waiting.client, waiting.start, to_us);
+            self.add_departed(waiting.client, to_us, log);
+        }
+    }
+
+    /// Records that all owners are running, and stops expecting the clients that have made no
+    /// attempt for too long while nothing kept them away.
+    pub(super) fn review(&mut self, now_us: u64, is_disturbed: bool, log: &mut ClientLog) {
+        if is_disturbed {
+            self.disturbed_us = now_us;
+        }
+
+        let disturbed_us = self.disturbed_us;
+        let is_late = |_: &_, waiting: &mut WaitingClient| {
+            waiting.seen_running_us = now_us;
+            now_us >= disturbed_us.max(waiting.last_attempt_us) + waiting.expected_for_us()
+        };
+        for (_, waiting) in Vec::from_iter(self.waiting.extract_if(.., is_late)) {
+            self.stop_expecting(waiting, now_us, log);
+        }
+    }
+
+    /// Returns the longest time for which a waiting client is expected, if any client waits.
+    pub(super) fn expected_for_us(&self) -> Option<u64> {
+        (self.waiting.values().map(WaitingClient::expected_for_us)).max()
+    }
+
+    /// Adds the waits so far. A client with an unknown owner may have exited since its last attempt.
+    pub(super) fn add_open_waits(&self, now_us: u64, reports: &mut ClientReports) {
+        for waiting in self.waiting.values() {
+            let client = &waiting.client;
+            match client.owner.id {
+                Some(_) => reports.add_wait(client, waiting.start, now_us),
+                None => reports.add_lower_bound(client, waiting.start, waiting.last_attempt_us),
+            }
+        }
+    }
+
+    /// Returns the waiting clients whose sessions have had no response for their timeouts.
+    pub(super) fn overdue(&self, now_us: u64) -> impl Iterator<Item = &Client> {
+        let clients = self.waiting.values().map(|waiting| &waiting.client);
+        clients.filter(move |client| client.is_overdue(now_us))
+    }
+}

@@ -1,0 +1,43 @@
+//! Ends the observation of the clients' waits.
+
+use zklab_base::clock::now_us;
+use zklab_base::event::{EventSource, LabEvent, LabEventKind};
+use zklab_ensemble::cluster::client_waits::UnfinishedWaits;
+use zklab_ensemble::supervisor::protocol::Request;
+
+use super::Executor;
+
+impl Executor {
+    /// Adds the waits that are still open to the run's events, as lower bounds. Only the first call
+    /// does that, because the run's report ends there.
+    pub(crate) async fn record_unfinished_waits(&self) {
+        let is_repeated = std::mem::replace(&mut self.records().has_unfinished_waits, true);
+        if is_repeated || self.lab.cluster().is_some() {
+            return;
+        }
+
+        let response = self.lab.call(Request::UnfinishedWaits).await;
+        let events = match response {
+            Ok(UnfinishedWaits { last_seq, events }) => {
+                self.await_events(last_seq).await;
+                events
+            }
+            Err(error) => {
+                let why = format!("the clients' last waits were not measured: {error}");
+                vec![(now_us(), None, LabEventKind::WaitsUnmeasured { why })]
+            }
+        };
+
+        for (at_us, node, kind) in events {
+            self.lab.events.push(LabEvent {
+                v: 1,
+                seq: self.lab.events.last_seq(),
+                t_us: self.lab.to_timeline_us(at_us),
+                lab: self.lab.name.clone(),
+                node,
+                src: EventSource::Client,
+                kind,
+            });
+        }
+    }
+}
