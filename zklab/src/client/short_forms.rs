@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::json;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::jute::{Reader, Record};
@@ -65,7 +66,8 @@ async fn open_session(cluster: &str, credentials: &Credentials) -> Result<Sessio
         let credentials = credentials.clone();
         async move {
             // The caller's timeout ends each wait first.
-            let mut session = Session::open(address, SESSION_TIMEOUT, None, TIMEOUT * 2).await?;
+            let mut session = Session::of_workload(SESSION_TIMEOUT, TIMEOUT * 2);
+            session.connect(TcpStream::connect(address)).await?;
             credentials.authenticate(&mut session).await?;
             Ok::<_, SessionError>(session)
         }
