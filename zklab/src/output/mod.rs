@@ -7,15 +7,12 @@ pub(crate) mod page;
 pub(crate) mod progress;
 pub(crate) mod text;
 
-use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use nix::libc;
 use serde::Serialize;
 use zklab_base::error::LabError;
-use zklab_ensemble::node::secrets::HIDDEN;
-use zklab_scenario::shell_join;
 
 use self::color::Colorizer;
 
@@ -36,8 +33,8 @@ pub struct Printer {
     pub paint: Colorizer,
     /// Maximum line width in columns.
     pub width: usize,
-    /// The arguments of the command that `zklab test` runs, if only the user can see them.
-    pub(crate) user_arguments: Option<String>,
+    /// The ways to make a published command line runnable.
+    pub(crate) completions: Vec<CommandCompletion>,
 }
 
 /// Line width if the terminal's is unknown, and also the minimum width.
@@ -69,6 +66,13 @@ pub(crate) fn check_written() -> Result<(), LabError> {
     }
 }
 
+/// The start and the end of a command line as it is published, and as it can be run.
+#[derive(Clone, Debug)]
+pub(crate) struct CommandCompletion {
+    pub(crate) published: (String, String),
+    pub(crate) runnable: (String, String),
+}
+
 impl Printer {
     /// Creates a printer from the global options. If `color` is `None`, color is used on a
     /// terminal.
@@ -93,28 +97,28 @@ impl Printer {
             logs_steps: progress,
             paint: Colorizer { on: color && !json },
             width: width.max(WIDTH),
-            user_arguments: None,
+            completions: Vec::new(),
         }
     }
 
-    /// Returns a printer for the results of this command of the user.
-    pub(crate) fn with_user_command(&self, words: &[OsString]) -> Self {
-        let is_shown = words.len() > 1 && io::stderr().is_terminal();
+    /// Returns a printer that completes published command lines in these ways.
+    pub(crate) fn with_completions(&self, completions: Vec<CommandCompletion>) -> Self {
         Self {
-            user_arguments: is_shown.then(|| shell_join(&words[1..])),
+            completions,
             ..self.clone()
         }
     }
 
-    /// Returns a published command line, with the arguments of the user's command on a terminal.
+    /// Returns a command line that can be run in place of a published one, which lacks what may be
+    /// a secret.
     pub(crate) fn complete_command(&self, command: &str) -> String {
-        match command
-            .strip_suffix(HIDDEN)
-            .zip(self.user_arguments.as_ref())
-        {
-            Some((start, arguments)) => format!("{start}{arguments}"),
-            None => command.to_owned(),
-        }
+        let completed = self.completions.iter().find_map(|completion| {
+            let (start, end) = &completion.published;
+            let options = command.strip_prefix(start)?.strip_suffix(end)?;
+            let (start, end) = &completion.runnable;
+            Some(format!("{start}{options}{end}").trim_end().to_owned())
+        });
+        completed.unwrap_or_else(|| command.to_owned())
     }
 
     /// Wraps `text` to the line width, and indents continuation lines by `indent` spaces.

@@ -10,14 +10,13 @@ use std::sync::Arc;
 
 use zklab_base::error::{Exit, LabError};
 use zklab_ensemble::fault::amount::AmountDistribution;
-use zklab_ensemble::node::secrets::HIDDEN;
 use zklab_scenario::apptest::service::ServiceChecks;
 use zklab_scenario::apptest::sweep::{CaseFilter, CaseTemplate, FailurePolicy, SweepConfig};
 use zklab_scenario::apptest::{self, AppTest, UserCommand};
 use zklab_scenario::runner::{self, Driver, StopConditions};
 use zklab_scenario::{
     ApplicationSummary, Case, CaseProgress, Place, Plan, RunDir, ServerSelection, TestPolicy,
-    Verdict, shell_join,
+    Verdict,
 };
 
 use self::args::TestArgs;
@@ -37,21 +36,14 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
     let had_runs = args.runs.exists();
     let home = assign_run_dir(&mut case, &args.runs)?;
 
-    let command_line = shell_join(&Vec::from_iter(std::env::args_os()));
-    if test.command.again.contains(HIDDEN) {
-        RunDir::create(home.path())?.save_private_command(&command_line)?;
-    }
-
-    let out = &context.out.with_user_command(&args.command);
+    let out = &context.out;
     let verdict = if args.is_per_request() {
         run_sweep(out, &args, case, test)
     } else {
         run_once(out, &args, &case, &test)
     };
 
-    let should_keep = verdict
-        .as_ref()
-        .is_ok_and(|verdict| is_kept(&args, *verdict) || args.sweep.sweep);
+    let should_keep = (verdict.as_ref()).is_ok_and(|verdict| is_kept(&args, *verdict));
     if !should_keep {
         RunDir::create(home.path())?.remove();
     }
@@ -64,7 +56,14 @@ pub(super) fn run(context: &Context, args: TestArgs) -> Result<Exit, LabError> {
 }
 
 fn is_kept(args: &TestArgs, verdict: Verdict) -> bool {
-    (args.keep.unwrap_or(KeepPolicy::OnFail)).keeps(verdict == Verdict::Pass)
+    args.sweep.sweep || (args.keep.unwrap_or(KeepPolicy::OnFail)).keeps(verdict == Verdict::Pass)
+}
+
+/// Returns a printer whose lines that reproduce a result can be run as they are printed.
+fn result_printer(out: &Printer, args: &TestArgs, dir: &Path, verdict: Verdict) -> Printer {
+    // A failure to write a script must not lose the verdict.
+    let completions = repro::completions(args, is_kept(args, verdict).then_some(dir));
+    out.with_completions(completions.unwrap_or_default())
 }
 
 /// Builds the case that the arguments describe, without its run directory.
@@ -155,6 +154,7 @@ fn run_once(
     let is_kept = is_kept(args, record.verdict);
     // A failure to write the report must not lose the verdict.
     let _ = is_kept.then(|| page::write_html(&case.folder));
+    let out = &result_printer(out, args, &case.folder, record.verdict);
     output::print_result(out, &record, &summary, is_kept);
     Ok(record.verdict)
 }
@@ -217,6 +217,7 @@ fn run_sweep(
     let index = wanted
         .sweep
         .then(|| page::write_sweep_html(&sweep.failures_dir, &outcome));
+    let out = &result_printer(out, args, &sweep.failures_dir, outcome.verdict);
     output::sweep::print_outcome(out, &outcome, index.and_then(Result::ok).as_deref());
     Ok(outcome.verdict)
 }

@@ -128,14 +128,15 @@ impl RunDir {
         parent.join("data")
     }
 
-    /// Saves a command line in the directory that only its owner can read.
+    /// Saves a shell command in the directory that only its owner can read, and returns its path.
     ///
     /// # Errors
     /// Fails if the file cannot be written.
-    pub fn save_private_command(&self, command: &str) -> Result<(), LabError> {
-        let file = self.create_private_dir()?.join("command");
+    pub fn save_private_command(&self, name: &str, command: &str) -> Result<PathBuf, LabError> {
+        let file = self.create_private_dir()?.join(name);
         private_files::write(&file, format!("{command}\n"))
-            .doing(|| format!("cannot write {}", file.display()))
+            .doing(|| format!("cannot write {}", file.display()))?;
+        Ok(file)
     }
 
     /// Creates the directory that only its owner can read, and returns its path.

@@ -5,6 +5,7 @@ mod services;
 mod verdicts;
 
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::Value;
 
@@ -27,6 +28,34 @@ fn test_script(lab: &LabFixture, code: i32, options: &[&str], script: &str) -> S
 
 fn first_line_as_json(text: &str) -> Value {
     serde_json::from_str(text.lines().next().unwrap()).unwrap()
+}
+
+#[test]
+fn printed_command_reproduces_the_failure_without_showing_its_arguments() {
+    let lab = LabFixture::new();
+    let options = ["--calm", "--nodes", "1", "--env", "KEY=hunter2"];
+    let text = test_script(&lab, 7, &options, "echo 'a b' >> ran; exit 1");
+    assert!(
+        !text.contains("hunter2") && !text.contains(">> ran"),
+        "{text}"
+    );
+
+    let mut lines = text.lines();
+    let line = lines.find_map(|line| line.trim().strip_prefix("reproduce: "));
+    let programs = Path::new(env!("CARGO_BIN_EXE_zklab")).parent().unwrap();
+    let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
+    let output = Command::new("sh")
+        .args(["-c", line.expect(&text)])
+        .current_dir(lab.dir())
+        .env("ZKLAB_RUNTIME_DIR", lab.root())
+        .env_remove("ZKLAB_LAB")
+        .env("PATH", path)
+        .output();
+    expect_exit(7, &text, &output.unwrap());
+    assert_eq!(
+        std::fs::read_to_string(lab.dir().join("ran")).unwrap(),
+        "a b\na b\n"
+    );
 }
 
 #[test]
