@@ -394,6 +394,7 @@ fn nothing_started_error(file: &str, why: &LabError) -> LabError {
 
 /// Returns the network type for a plan, or an error that names what this host lacks.
 fn supported_network_for_plan(wanted: NetKind, plan: &Plan) -> Result<NetKind, LabError> {
+    plan.check_sites()?;
     if let Some(step) = plan.first_step_skewing_clock() {
         zklab_ensemble::clock_skew::check_host_support().map_err(|failure| LabError {
             cause: format!("step {:?} ({}): {}", step.id, step.text(), failure.cause),

@@ -271,6 +271,10 @@ if DEFECT == "needs-n3":
     config += "group.1=1:2:3\nweight.1=1\nweight.2=1\nweight.3=5\n"
 if DEFECT == "expires-late":
     config += "minSessionTimeout=12000\nmaxSessionTimeout=12000\n"
+if DEFECT == "expires-early":
+    config += "minSessionTimeout=600\nmaxSessionTimeout=600\n"
+if DEFECT == "starts-late" and LOGS:
+    time.sleep(2 * SILENCE_SECONDS)
 if DEFECT == "never-expires":
     config += "minSessionTimeout=3600000\nmaxSessionTimeout=3600000\n"
 if os.environ["HAS_PROXY"] == "true":

@@ -9,6 +9,7 @@ mod verdict;
 
 mod application_faults;
 mod bench;
+mod client_waits;
 mod customization;
 mod disk_and_clock_faults;
 mod identity;
@@ -24,6 +25,7 @@ mod power;
 mod relay;
 mod scripts;
 mod short_forms;
+mod sites;
 mod takeovers;
 mod targets;
 mod testing_api;

@@ -15,6 +15,7 @@ mod late_status;
 mod recovery_steps;
 mod relayed_server;
 mod reports;
+mod untested_steps;
 #[path = "../verdict/mod.rs"]
 mod verdict;
 

@@ -89,6 +89,9 @@ pub struct LabSpec {
     /// Whether the servers' waits with an absolute deadline follow a skewed wall clock.
     #[serde(default)]
     pub follows_clocks: bool,
+    /// Number of sites in the link profile, or 0 without one.
+    #[serde(default)]
+    pub site_count: usize,
     /// Whether the lab is used for a benchmark, in which case healthy servers are not polled.
     #[serde(default)]
     pub is_measured: bool,

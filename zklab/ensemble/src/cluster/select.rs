@@ -1,4 +1,4 @@
-//! Resolves node selectors: a name such as `n3`, or a role such as `leader`.
+//! Resolves node selectors: a name such as `n3`, a role such as `leader`, or a site such as `site[1]`.
 //!
 //! Roles are resolved from a new probe of the nodes, never from cached state. The supervisor and
 //! the command line accept the same selectors.
@@ -38,6 +38,7 @@ pub fn is_node_selector(selector: &str) -> bool {
     ROLES.contains(&selector)
         || selector.parse::<NodeId>().is_ok()
         || parse_indexed_role(selector).is_some()
+        || parse_site(selector).is_some()
 }
 
 /// Splits arguments at commas into single selectors: `n1,n2 leader` yields three.
@@ -146,6 +147,51 @@ fn parse_indexed_role(selector: &str) -> Option<(Role, usize)> {
     Some((role, index.parse().ok()?))
 }
 
+/// Returns the number in a selector such as `site[1]`.
+#[must_use]
+pub fn parse_site(selector: &str) -> Option<usize> {
+    selector
+        .strip_prefix("site[")?
+        .strip_suffix(']')?
+        .parse()
+        .ok()
+}
+
+/// Assigns nodes in turn to this many sites, as a link profile does.
+#[must_use]
+pub fn group_by_site(nodes: impl IntoIterator<Item = NodeId>, count: usize) -> Vec<Vec<NodeId>> {
+    let mut sites = vec![Vec::new(); count];
+    for node in nodes {
+        if let Some(site) = node.index().checked_rem(count) {
+            sites[site].push(node);
+        }
+    }
+    sites
+}
+
+/// Returns the nodes of the site with this number, which starts at 1.
+///
+/// # Errors
+/// Fails if there is no such site, or it has no node.
+pub fn nodes_of_site(sites: &[Vec<NodeId>], number: usize) -> Result<&[NodeId], LabError> {
+    if sites.is_empty() {
+        let cause =
+            format!("site[{number}] needs a link profile, which assigns the nodes to sites");
+        return Err(LabError::usage(cause)
+            .hint("start the lab with a profile such as wan3, or list the nodes, as in n1,n4"));
+    }
+
+    match number.checked_sub(1).and_then(|index| sites.get(index)) {
+        Some(nodes) if !nodes.is_empty() => Ok(nodes),
+        Some(_) => Err(LabError::usage(format!("site[{number}] has no node"))
+            .hint("the nodes are assigned to the sites in turn, starting with n1 in site[1]")),
+        None => Err(
+            LabError::usage(format!("the link profile has no site[{number}]"))
+                .hint(format!("its sites are numbered from 1 to {}", sites.len())),
+        ),
+    }
+}
+
 /// Returns the nodes that the selectors match, without duplicates, in the order given.
 ///
 /// # Errors
@@ -184,6 +230,10 @@ fn resolve_selector(status: &Status, selector: &str) -> Result<Vec<NodeId>, LabE
             .ok_or_else(|| no_match_error(status, selector));
     }
 
+    if let Some(number) = parse_site(selector) {
+        return nodes_of_site(&status.sites, number).map(<[NodeId]>::to_vec);
+    }
+
     let chosen: Vec<NodeId> = match selector {
         "all" => with(&|_| true),
         "leader" => with(&leads),
@@ -218,6 +268,13 @@ fn resolve_selector(status: &Status, selector: &str) -> Result<Vec<NodeId>, LabE
         return Err(no_match_error(status, selector));
     }
     Ok(chosen)
+}
+
+impl Ensemble {
+    /// Returns the nodes of each site. A lab without a link profile has no sites.
+    pub(crate) fn sites(&self) -> Vec<Vec<NodeId>> {
+        group_by_site(self.ids(), self.spec.site_count)
+    }
 }
 
 /// Returns the lab's node with this name.
@@ -264,5 +321,31 @@ fn no_match_error(status: &Status, selector: &str) -> LabError {
     match status.recovery_hint() {
         Some(advice) => failure.hint(advice),
         None => failure,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sites_get_the_nodes_in_turn_and_are_numbered_from_one() {
+        let sites = group_by_site([1, 2, 4, 5].map(NodeId), 3);
+        assert_eq!(nodes_of_site(&sites, 1).unwrap(), [NodeId(1), NodeId(4)]);
+        assert_eq!(nodes_of_site(&sites, 2).unwrap(), [NodeId(2), NodeId(5)]);
+
+        let without_profile = group_by_site([NodeId(1)], 0);
+        for (sites, number, cause) in [
+            (&sites, 0, "has no site[0]"),
+            (&sites, 3, "site[3] has no node"),
+            (&sites, 4, "has no site[4]"),
+            (&without_profile, 1, "needs a link profile"),
+        ] {
+            let error = nodes_of_site(sites, number).unwrap_err();
+            assert!(
+                error.exit == Exit::Usage && error.cause.contains(cause),
+                "{error}"
+            );
+        }
     }
 }

@@ -180,6 +180,9 @@ pub struct Status {
     /// The active faults.
     #[serde(default)]
     pub faults: Vec<FaultStatus>,
+    /// The nodes of each site, if the lab has a link profile.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<Vec<NodeId>>,
     /// Status of each application in the lab.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub apps: Vec<AppStatus>,

@@ -87,6 +87,7 @@ pub(crate) async fn probe_all_nodes(lab: &Ensemble) -> Status {
         digest: compare_digests(&nodes),
         up_ms: now_us().saturating_sub(lab.start_us) / 1000,
         faults: lab.active_faults().iter().map(FaultStatus::from).collect(),
+        sites: lab.sites(),
         apps: lab.app_statuses(),
         nodes,
     }

@@ -42,6 +42,7 @@ async fn feed_events_precede_exit_event() {
         disks: InterceptMode::No,
         no_links: None,
         follows_clocks: false,
+        site_count: 0,
         is_measured: true,
         polls_slowly: false,
         settings: Settings::default(),

@@ -49,6 +49,9 @@ pub struct FaultReport {
     /// Whether the applications can bypass all of the links, and have not used one so far.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_only_unused_links: bool,
+    /// The id of an active fault that already had the same effect on the same links.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repeats: Option<String>,
     /// Result of the heal, if the command waited for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healed: Option<HealReport>,
@@ -68,6 +71,7 @@ pub(super) async fn inject(
     let links = Vec::from_iter(layer.links.iter().map(|(ends, _)| *ends));
     let coverage = check_coverage(ensemble, &links)?;
 
+    let repeats = lab.link_faults.find_repeated(&layer);
     let begin = now_us();
     let (replaced, applied_at) = lab.link_faults.inject(&*ensemble.net, layer);
     let at_us = applied_at.await?;
@@ -80,6 +84,7 @@ pub(super) async fn inject(
     report.id = Some(fault.id.clone());
     report.notes.extend(coverage.note);
     report.has_only_unused_links = coverage.has_only_unused_links;
+    report.repeats = repeats;
     let id = fault.id.clone();
     ensemble.register_active_fault(at_us, fault);
 
@@ -128,6 +133,7 @@ pub(super) fn fault_report(
         effective_us: 0,
         notes: Vec::new(),
         has_only_unused_links: false,
+        repeats: None,
         healed: None,
         exit: Exit::Ok,
     }

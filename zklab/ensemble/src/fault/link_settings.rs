@@ -398,6 +398,7 @@ pub(crate) async fn inject_link_fault(
         *effect = LinkEffect::Set(change);
     }
     layer.is_passing = request.for_ms.is_some();
+    layer.is_varying = request.trace.is_some();
     layer.later_links = resolver.later_links(selectors)?;
     layer.profile = request
         .profile

@@ -211,6 +211,7 @@ pub async fn partition(
         _ => LinkEffect::Block(request.style, request.clients),
     };
     let mut layer = FaultLayer::new(fault.id.clone(), &plan.links, effect);
+    layer.is_varying = plan.brief == FLAP;
     layer.later_links.clone_from(&plan.later_links);
     if request.clients == ClientScope::Include {
         layer.clients = plan

@@ -125,6 +125,7 @@ pub(crate) fn build_parts(request: &UpRequest, root: &RuntimeDir) -> Result<LabP
         keep_data: matches!(request.data, DataLocation::Dir(_)),
         disks: lab.setup.disks,
         no_links,
+        site_count: (request.profile.as_ref()).map_or(0, |profile| profile.site_count()),
         is_measured: request.is_measured,
         polls_slowly: request.polls_slowly,
         // Following skewed clocks slows down the servers' system calls slightly, so it is opt-in.
@@ -606,6 +607,7 @@ fn report(
         rootless: links::is_in_own_user_namespace(),
         no_links: ensemble.spec.no_links.clone(),
         seed: HexSeed(request.seed),
+        sites: ensemble.sites(),
         data: match &request.data {
             DataLocation::Tmpfs => "tmpfs".to_owned(),
             DataLocation::Disk => "disk".to_owned(),

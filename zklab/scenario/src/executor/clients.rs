@@ -1,5 +1,6 @@
 //! Ends the observation of the clients' waits.
 
+use serde_json::Value;
 use zklab_base::clock::now_us;
 use zklab_base::event::{EventSource, LabEvent, LabEventKind};
 use zklab_ensemble::cluster::client_waits::UnfinishedWaits;
@@ -8,6 +9,15 @@ use zklab_ensemble::supervisor::protocol::Request;
 use super::Executor;
 
 impl Executor {
+    /// Waits until every client has returned or is no longer expected, if a limit depends on that.
+    pub(super) async fn await_clients(&self) {
+        if self.limits.awaits_clients() && self.lab.cluster().is_none() {
+            let _activity = self.lab.progress.begin("waiting for the clients to return");
+            // After an error, the open waits become lower bounds, which leave the limit undecided.
+            let _ = self.lab.call::<Value>(Request::AwaitClients).await;
+        }
+    }
+
     /// Adds the waits that are still open to the run's events, as lower bounds. Only the first call
     /// does that, because the run's report ends there.
     pub(crate) async fn record_unfinished_waits(&self) {

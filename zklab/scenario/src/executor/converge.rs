@@ -69,6 +69,7 @@ impl Executor {
         }
         if !result.is_fully_healed && self.plan.heal == FinalHeal::All {
             self.heal_all(&mut result).await;
+            self.await_clients().await;
         }
         result
     }
@@ -177,6 +178,7 @@ impl Executor {
         let waited_us = self.probe_converged_servers(result).await;
         result.time_to_converge_us = result.time_to_converge_us.map(|us| us + waited_us);
         result.unconverged_us = Some(unready_us + waited_us);
+        self.await_clients().await;
     }
 
     /// Heals all faults, resumes paused nodes and starts stopped ones.

@@ -68,6 +68,8 @@ pub(crate) struct StepSummary {
     pub(crate) effect: ObservedEffect,
     /// Id of the network fault that the step has injected.
     pub(crate) fault_id: Option<String>,
+    /// Id of the active fault that the step has only repeated.
+    pub(crate) repeated_id: Option<String>,
     /// The faults that the step has injected.
     pub(crate) injected: Vec<FaultDetails>,
     /// The supervisor's warning, if it has given up waiting for a server.
@@ -82,6 +84,7 @@ impl StepSummary {
             text,
             effect,
             fault_id: None,
+            repeated_id: None,
             timeout: None,
             injected: Vec::new(),
         }
@@ -156,6 +159,7 @@ impl StepSummary {
             nodes: report.isolated.clone(),
             is_isolation: !report.isolated.is_empty(),
             fault_id: report.id.clone(),
+            repeated_id: report.repeats.clone(),
             ..Self::new(text.trim_start().to_owned(), effect)
         }
     }
@@ -400,15 +404,17 @@ pub(crate) fn find_ineffective_steps(
                 .map_or(Some("had no effect: the run ended first"), Option::as_deref)?;
             Some(format!("step {} ({}) {reason}", step.id, step.text()))
         });
-    found.required_step_descriptions = required.collect();
-
-    if found.required_step_descriptions.len() > LISTED_MAX {
-        let more = found.required_step_descriptions.split_off(LISTED_MAX).len();
-        found
-            .required_step_descriptions
-            .push(format!("{more} more"));
-    }
+    found.required_step_descriptions = shorten_list(required.collect());
     found
+}
+
+/// Replaces the descriptions beyond the first few by their number.
+pub(super) fn shorten_list(mut descriptions: Vec<String>) -> Vec<String> {
+    if descriptions.len() > LISTED_MAX {
+        let more = descriptions.split_off(LISTED_MAX).len();
+        descriptions.push(format!("{more} more"));
+    }
+    descriptions
 }
 
 impl RunEvidence<'_> {

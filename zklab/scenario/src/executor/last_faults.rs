@@ -7,6 +7,7 @@ use zklab_account::fault_periods::{FaultPeriod, FaultPeriods};
 use zklab_base::event::{FaultDetails, FaultKind, LabEventKind};
 
 use super::Executor;
+use crate::plan::Plan;
 
 /// Interval at which the faults are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -18,6 +19,15 @@ pub(super) struct StepFaults {
     pub(crate) injected: Vec<FaultDetails>,
     /// When their duration ends, on the event timeline. Without one, that is the step's end.
     pub(crate) end_us: u64,
+}
+
+/// Returns true for a fault on a server or its links, and false for one on the plan's applications
+/// or on a client's requests.
+pub(super) fn is_on_servers(fault: &FaultDetails, plan: &Plan) -> bool {
+    let is_app = |end: &str| plan.lab.setup.apps.iter().any(|app| app.name == end);
+    let is_of_app = |link: &String| link.split('>').any(is_app);
+    let has_only_app_links = !fault.links.is_empty() && fault.links.iter().all(is_of_app);
+    fault.what != FaultKind::Client && !fault.nodes.is_empty() && !has_only_app_links
 }
 
 /// The faults according to the events so far.
@@ -126,14 +136,7 @@ impl Executor {
         steps: &[StepFaults],
         since_us: u64,
     ) -> Option<u64> {
-        let is_on_servers = |fault: &FaultDetails| {
-            let is_of_app = |link: &String| {
-                link.split('>')
-                    .any(|end| self.plan.lab.setup.apps.iter().any(|app| app.name == end))
-            };
-            let has_only_app_links = !fault.links.is_empty() && fault.links.iter().all(is_of_app);
-            fault.what != FaultKind::Client && !fault.nodes.is_empty() && !has_only_app_links
-        };
+        let is_on_servers = |fault: &FaultDetails| is_on_servers(fault, &self.plan);
 
         let active = observed
             .periods

@@ -14,6 +14,7 @@ mod owners;
 mod probes;
 mod rehearsal;
 mod takeovers;
+mod untested;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -38,6 +39,7 @@ use zklab_ensemble::supervisor::protocol::Request;
 
 use self::effect::{ObservedEffect, StepAttempt, StepSummary};
 use self::last_faults::StepFaults;
+use self::untested::SentStep;
 use crate::artifacts::facts::RunFacts;
 use crate::artifacts::record::{Sample, ScheduleLine};
 use crate::lab::Lab;
@@ -149,6 +151,8 @@ pub(crate) struct ExecutionRecords {
     last_step_end_us: u64,
     /// The faults of the current round's steps.
     step_faults: Vec<StepFaults>,
+    /// The steps whose requests have succeeded.
+    sent_steps: Vec<SentStep>,
 }
 
 impl Executor {
@@ -634,6 +638,12 @@ impl Executor {
                     records.step_faults.push(StepFaults {
                         injected: summary.injected.clone(),
                         end_us: self.lab.timeline_now_us() + parsed.lasts_us,
+                    });
+                    records.sent_steps.push(SentStep {
+                        id: step.id.clone(),
+                        during_us: t_us..=self.lab.timeline_now_us(),
+                        injected: summary.injected.clone(),
+                        repeated_id: summary.repeated_id.clone(),
                     });
                     if let Some(warning) = &summary.timeout {
                         self.lab

@@ -139,6 +139,7 @@ impl ClusterLab {
             isolated: Vec::new(),
             of: count * (count - 1),
             effective_us: now_us() - begin_us,
+            repeats: None,
             healed: None,
             exit: Exit::Ok,
         }))

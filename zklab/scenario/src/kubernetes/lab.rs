@@ -136,7 +136,10 @@ impl ClusterLab {
     }
 
     pub(super) fn status(&self) -> Status {
-        self.state.borrow().status()
+        let mut status = self.state.borrow().status();
+        // The profile was read successfully when the plan was checked.
+        status.sites = self.plan.sites(self.target.replicas).unwrap_or_default();
+        status
     }
 
     /// Extends a timeout of the runner to the pace of the cluster.

@@ -186,6 +186,7 @@ fn ensemble_status(target: &ClusterTarget, mut nodes: Vec<NodeStatus>, faults: &
         digest: None,
         up_ms: 0,
         faults: faults.iter().map(FaultStatus::from).collect(),
+        sites: Vec::new(),
         apps: Vec::new(),
         nodes,
     }

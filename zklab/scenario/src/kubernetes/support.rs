@@ -153,7 +153,9 @@ impl ClusterTarget {
             return Err(unsupported("canaries and lab.leader work only in a lab"));
         }
 
-        let status = assumed_status(self);
+        let mut status = assumed_status(self);
+        status.sites = plan.sites(self.replicas)?;
+
         let about = |what: String| move |error: LabError| unsupported(format!("{what}: {error}"));
         if let Some(profile) = &plan.lab.profile {
             let translation = self.translate(plan, &status, 0, None);

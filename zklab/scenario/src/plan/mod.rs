@@ -13,7 +13,10 @@ use std::collections::HashMap;
 
 use zkd_proto::prng::Prng;
 use zklab_base::error::LabError;
+use zklab_base::id::NodeId;
+use zklab_ensemble::cluster::select;
 use zklab_ensemble::disk::InterceptMode;
+use zklab_ensemble::fault::LinkProfile;
 use zklab_ensemble::fault::client::ClientRequest;
 use zklab_ensemble::fault::definition::RequiredLabFeatures;
 use zklab_ensemble::fault::link_settings::LinkSetRequest;
@@ -176,6 +179,34 @@ impl Plan {
         self.steps
             .iter()
             .try_for_each(|step| step.check_targets(last_node))
+    }
+
+    /// Returns the sites of the plan's link profile, with the nodes up to `last_node`.
+    pub(crate) fn sites(&self, last_node: u8) -> Result<Vec<Vec<NodeId>>, LabError> {
+        let profile = self.lab.profile.as_deref().map(LinkProfile::open);
+        let count = profile
+            .transpose()?
+            .map_or(0, |profile| profile.site_count());
+        Ok(select::group_by_site((1..=last_node).map(NodeId), count))
+    }
+
+    /// Checks that a new lab for this plan has every site that a step selects.
+    ///
+    /// # Errors
+    /// Fails with the first step whose site is missing.
+    pub fn check_sites(&self) -> Result<(), LabError> {
+        for step in &self.steps {
+            let names = step.target_names();
+            let selectors = names.iter().filter_map(|name| name.split('@').next());
+            for number in selectors.filter_map(select::parse_site) {
+                let sites = self.sites(self.last_node())?;
+                select::nodes_of_site(&sites, number).map_err(|why| LabError {
+                    cause: format!("step {:?} ({}): {}", step.id, step.text(), why.cause),
+                    ..why
+                })?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the number of voters and observers.

@@ -36,6 +36,10 @@ pub(super) enum Bound {
 pub const NO_OWNER_MAX: &str = "no_owner_max";
 /// Key of the limits on the time from a fault to the takeover, and the start of their results' names.
 pub(crate) const TAKEOVER_MAX: &str = "takeover_max";
+/// Key of the limit on the sessions that the workload loses.
+pub(crate) const SESSIONS_LOST: &str = "sessions_lost";
+/// Key of the limit on the sessions that the applications and the user's commands lose.
+pub(crate) const APP_SESSIONS_LOST: &str = "app_sessions_lost";
 /// Prefix of an application's name in its `ProgramResult` and its [`ExpectationResult`].
 pub(crate) const APPLICATION_PREFIX: &str = "application ";
 
@@ -90,6 +94,16 @@ impl Expectations {
             (_, Bound::TimeByPath(times)) if times.is_empty() => {}
             (_, bound) => _ = self.bounds.insert(key, bound),
         }
+    }
+
+    /// Returns true if the limit with this key is set.
+    pub(crate) fn has(&self, key: &str) -> bool {
+        self.bounds.contains_key(key)
+    }
+
+    /// Returns true if a limit is decided only once the clients have returned.
+    pub(crate) fn awaits_clients(&self) -> bool {
+        (LIMITS.iter()).any(|limit| limit.why_undecided.is_some() && limit.is_set(self))
     }
 
     /// Returns the limit `no_writes_max`, in microseconds.

@@ -29,7 +29,7 @@ impl Limit {
     }
 
     pub(crate) fn is_set(&self, limits: &Expectations) -> bool {
-        limits.bounds.contains_key(self.key)
+        limits.has(self.key)
     }
 
     /// Parses the limit's value in a scenario.
@@ -121,7 +121,17 @@ impl ExpectationResult {
 impl Expectations {
     /// Compares each limit that is set with the figure of a run.
     pub(crate) fn evaluate(&self, run: &Measurements) -> Vec<Evaluation> {
-        Vec::from_iter(LIMITS.iter().flat_map(|limit| limit.evaluate(self, run)))
+        let mut evaluations = Vec::new();
+        for limit in LIMITS {
+            // A figure that may be too low can miss a limit, but cannot meet it.
+            let missing = limit.why_undecided.and_then(|why| why(run));
+            let decide = |evaluation: Evaluation| match (evaluation, missing) {
+                (Ok(result), Some(missing)) if result.ok => Err((result.what, missing)),
+                (evaluation, _) => evaluation,
+            };
+            evaluations.extend(limit.evaluate(self, run).into_iter().map(decide));
+        }
+        evaluations
     }
 
     /// Applies `scale` to each time that depends on the servers' timeouts.
@@ -258,6 +268,10 @@ mod tests {
             longest_write_pause_us: Some(figure),
             p99: figure,
             sessions_lost: figure,
+            longest_wait_us: figure,
+            why_wait_is_undecided: None,
+            app_sessions_lost: figure,
+            why_losses_are_undecided: None,
             epoch_bumps: figure,
             time_to_converge_us: Some(figure),
             quorum_regain_time_us: Some(figure),
@@ -293,6 +307,28 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn figure_that_may_be_too_low_can_only_miss_its_limit() {
+        let limits = saved("expect = { wait_max = '5us', app_sessions_lost = 5 }");
+        let evaluate = |figure| {
+            limits.evaluate(&Measurements {
+                why_wait_is_undecided: Some(MissingFigure::OpenWait),
+                why_losses_are_undecided: Some(MissingFigure::HiddenClients),
+                ..run_with(figure)
+            })
+        };
+
+        assert_eq!(
+            evaluate(5),
+            [
+                Err(("wait_max".to_owned(), MissingFigure::OpenWait)),
+                Err(("app_sessions_lost".to_owned(), MissingFigure::HiddenClients)),
+            ]
+        );
+        assert!(matches!(&evaluate(6)[..], [Ok(wait), Ok(losses)] if !wait.ok && !losses.ok));
+        assert!(limits.awaits_clients() && !saved("expect.sessions_lost = 0").awaits_clients());
     }
 
     #[test]

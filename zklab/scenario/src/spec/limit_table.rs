@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use zklab_account::Account;
+use zklab_base::event::WORKLOAD_CLIENT;
 
-use super::expect::{NO_OWNER_MAX, Period, TAKEOVER_MAX, Timing};
+use super::expect::{APP_SESSIONS_LOST, NO_OWNER_MAX, Period, SESSIONS_LOST, TAKEOVER_MAX, Timing};
 
 /// The figures of a run that the limits refer to. Times are in microseconds.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +18,14 @@ pub(crate) struct Measurements {
     pub(crate) longest_write_pause_us: Option<u64>,
     pub(crate) p99: u64,
     pub(crate) sessions_lost: u64,
+    /// The longest wait of any client, or 0 if none was notable.
+    pub(crate) longest_wait_us: u64,
+    /// Why a client may have waited longer.
+    pub(crate) why_wait_is_undecided: Option<MissingFigure>,
+    /// Number of sessions that the applications and the user's commands have lost.
+    pub(crate) app_sessions_lost: u64,
+    /// Why they may have lost more.
+    pub(crate) why_losses_are_undecided: Option<MissingFigure>,
     pub(crate) epoch_bumps: u64,
     /// Time to converge, or `None` if the nodes never converged.
     pub(crate) time_to_converge_us: Option<u64>,
@@ -36,6 +45,10 @@ pub(crate) enum MissingFigure {
     NoWrites,
     /// The limit was added after the run.
     NotRecorded,
+    /// The lab could not measure some clients.
+    HiddenClients,
+    /// The lab has not seen the end of a client's wait.
+    OpenWait,
 }
 
 /// The form of a limit, and the figure that it applies to.
@@ -83,6 +96,9 @@ pub(crate) struct Limit {
     pub(super) scales_with_tick: bool,
     /// Whether a quorum that waits for its hosts makes a run miss the limit.
     pub(crate) is_missed_in_outage: bool,
+    /// For a figure that the clients' bytes show: returns why it may be too low. A case with such a
+    /// limit waits for its clients after the final heal.
+    pub(crate) why_undecided: Option<fn(&Measurements) -> Option<MissingFigure>>,
     /// Finds the part of a run that explains a miss, if the account has one.
     pub(crate) find_period: Option<FindPeriod>,
 }
@@ -105,7 +121,21 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::Measures,
         scales_with_tick: true,
         is_missed_in_outage: true,
+        why_undecided: None,
         find_period: Some(|account| account.longest_write_pause_us.clone()),
+    },
+    Limit {
+        key: "wait_max",
+        title: "longest client wait",
+        kind: LimitKind::Time {
+            during: Period::Workload,
+            measure: |run| Ok(Some(run.longest_wait_us)),
+        },
+        writers: WriterEffect::None,
+        scales_with_tick: true,
+        is_missed_in_outage: true,
+        why_undecided: Some(|run| run.why_wait_is_undecided),
+        find_period: Some(|account| account.longest_wait().map(|wait| wait.from_us..wait.to_us)),
     },
     Limit {
         key: "p99_max",
@@ -117,6 +147,7 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::Distorts,
         scales_with_tick: false,
         is_missed_in_outage: true,
+        why_undecided: None,
         find_period: None,
     },
     Limit {
@@ -129,6 +160,7 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::None,
         scales_with_tick: true,
         is_missed_in_outage: false,
+        why_undecided: None,
         find_period: Some(Account::convergence_period),
     },
     Limit {
@@ -141,6 +173,7 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::Measures,
         scales_with_tick: true,
         is_missed_in_outage: false,
+        why_undecided: None,
         find_period: Some(|account| {
             let end_us = account.end_us;
             let outage = account
@@ -151,7 +184,7 @@ pub(crate) static LIMITS: &[Limit] = &[
         }),
     },
     Limit {
-        key: "sessions_lost",
+        key: SESSIONS_LOST,
         title: "sessions lost",
         kind: LimitKind::Count {
             is_minimum: false,
@@ -161,7 +194,26 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::None,
         scales_with_tick: false,
         is_missed_in_outage: true,
+        why_undecided: None,
         find_period: None,
+    },
+    Limit {
+        key: APP_SESSIONS_LOST,
+        title: "sessions lost by applications",
+        kind: LimitKind::Count {
+            is_minimum: false,
+            measure: |run| run.app_sessions_lost,
+            timing: |_, _| Timing::Sessions,
+        },
+        writers: WriterEffect::None,
+        scales_with_tick: false,
+        is_missed_in_outage: true,
+        why_undecided: Some(|run| run.why_losses_are_undecided),
+        find_period: Some(|account| {
+            let mut losses = account.lost_sessions.iter();
+            let first = losses.find(|loss| loss.client != WORKLOAD_CLIENT)?;
+            Some(first.from_us..first.to_us)
+        }),
     },
     Limit {
         key: "epoch_bumps",
@@ -175,6 +227,7 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::None,
         scales_with_tick: false,
         is_missed_in_outage: false,
+        why_undecided: None,
         find_period: None,
     },
     Limit {
@@ -188,6 +241,7 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::None,
         scales_with_tick: false,
         is_missed_in_outage: false,
+        why_undecided: None,
         find_period: None,
     },
     Limit {
@@ -199,6 +253,7 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::None,
         scales_with_tick: false,
         is_missed_in_outage: false,
+        why_undecided: None,
         find_period: None,
     },
     Limit {
@@ -210,6 +265,7 @@ pub(crate) static LIMITS: &[Limit] = &[
         writers: WriterEffect::None,
         scales_with_tick: false,
         is_missed_in_outage: false,
+        why_undecided: None,
         find_period: None,
     },
 ];

@@ -7,6 +7,7 @@ use zklab_base::clock::ms;
 
 use super::allowance::session_config;
 use super::client_experience::ClientExperience;
+use super::client_limits;
 use super::outages::OutageRules;
 use super::takeovers::longest_takeover_us;
 use crate::artifacts::coverage::RecoveryCoverage;
@@ -65,6 +66,7 @@ impl RunFigures {
             ops_ok: summary.map_or(0, |load| load.ok),
             longest_takeovers_us: longest_takeovers(facts, limits),
             longest_owner_gaps_us: facts.owners.longest_gaps_us.clone(),
+            ..client_limits::measure(&account)
         };
         Self {
             measured,

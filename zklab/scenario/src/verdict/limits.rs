@@ -23,14 +23,25 @@ pub(super) fn check_limits(
     for evaluation in limits.evaluate(measured) {
         match evaluation {
             Ok(result) => results.push(result),
-            Err((name, MissingFigure::NoWrites)) => {
-                let omission = Omission::required("no client wrote", "add writes to load.mix");
-                findings.add_omission(&name, omission);
-            }
-            Err((name, MissingFigure::NotRecorded)) => findings.add_omission(&name, not_recorded()),
+            Err((name, missing)) => findings.add_omission(&name, omission_of(missing)),
         }
     }
     add_decided(results, facts, findings);
+}
+
+fn omission_of(missing: MissingFigure) -> Omission {
+    match missing {
+        MissingFigure::NoWrites => Omission::required("no client wrote", "add writes to load.mix"),
+        MissingFigure::NotRecorded => not_recorded(),
+        MissingFigure::HiddenClients => Omission::required(
+            "the lab could not measure every client",
+            "use clients without TLS, in a local lab whose network is not loopback",
+        ),
+        MissingFigure::OpenWait => Omission::required(
+            "a client had not returned when the lab stopped following it",
+            "let it reconnect or exit",
+        ),
+    }
 }
 
 /// Evaluates the final steps that have a time limit.

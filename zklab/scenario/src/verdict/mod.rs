@@ -7,6 +7,7 @@ pub(crate) mod allowance;
 pub(crate) mod applications;
 pub(crate) mod availability;
 mod client_experience;
+mod client_limits;
 mod consistency;
 mod errors;
 mod excuses;
@@ -141,6 +142,10 @@ fn judge(run: &RunEvidence, record: &mut RunRecord) -> Result<(), LabError> {
     let figures = RunFigures::new(run, &clients, &rules, &expect, upgrade::own_account(record));
 
     limits::check_limits(&expect, &figures.measured, facts, &mut findings);
+    (findings.notes).extend(client_limits::note_uncounted_losses(
+        &figures.account,
+        &expect,
+    ));
     limits::check_final_steps(facts, &limits, &mut findings);
     limits::add_decided(limits::implicit_expectations(facts), facts, &mut findings);
 

@@ -64,6 +64,9 @@ pub(crate) fn up(out: &Printer, report: &UpReport) {
     }
 
     out.line(&out.wrap(&format!("  {}", describe_roles(out, report)), 4));
+    if !report.sites.is_empty() {
+        out.line(&out.wrap(&format!("  {}", describe_sites(&report.sites)), 4));
+    }
     for node in &report.nodes {
         out.detail(&format!("  {:<3} {}", node.id, node.addr));
     }
@@ -83,6 +86,16 @@ pub(crate) fn up(out: &Printer, report: &UpReport) {
     }
     out.line(&out.wrap(&text, 2));
     print_ambiguous_name(out, &report.lab, count);
+}
+
+/// Describes the sites that have nodes, such as `site[1] n1 n3, site[2] n2`.
+fn describe_sites(sites: &[Vec<NodeId>]) -> String {
+    let used = (1..).zip(sites).filter(|(_, nodes)| !nodes.is_empty());
+    let parts = used.map(|(number, nodes)| {
+        let names = Vec::from_iter(nodes.iter().map(NodeId::to_string));
+        format!("site[{number}] {}", names.join(" "))
+    });
+    Vec::from_iter(parts).join(", ")
 }
 
 /// Describes the roles in a new lab, such as `leader n3 (its term is epoch 1), followers n1 n2`.

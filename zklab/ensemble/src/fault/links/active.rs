@@ -59,6 +59,8 @@ pub struct FaultLayer {
     /// Whether the fault heals after a set time. Such a fault neither replaces another nor is
     /// replaced.
     pub is_passing: bool,
+    /// Whether the effect changes over time, as that of a flap or a trace does.
+    pub(crate) is_varying: bool,
     /// The links that the fault also affects once a [`LATER_NODE`] is added.
     pub(crate) later_links: Vec<LinkEnds>,
     /// The explicit settings and the profile, if the effect differs from link to link.
@@ -75,6 +77,7 @@ impl FaultLayer {
             clients: Vec::new(),
             is_on: true,
             is_passing: false,
+            is_varying: false,
             later_links: Vec::new(),
             profile: None,
         }
@@ -101,6 +104,18 @@ impl FaultLayer {
             self.links.push(((from, to), effect));
         }
         self.links.len() > count
+    }
+
+    /// Returns true if `other` has the same constant effect on the same links and clients.
+    fn is_repeated_by(&self, other: &Self) -> bool {
+        fn is_permutation<T: PartialEq>(left: &[T], right: &[T]) -> bool {
+            left.len() == right.len() && left.iter().all(|item| right.contains(item))
+        }
+
+        !self.is_varying
+            && !other.is_varying
+            && is_permutation(&self.links, &other.links)
+            && is_permutation(&self.clients, &other.clients)
     }
 
     /// Returns true if `other` overrides every setting of this layer.
@@ -307,6 +322,25 @@ impl LinkFaultSet {
         draw(&mut self.lock().prng)
     }
 
+    /// Returns the id of an active fault that `layer` only repeats. After another change of the same
+    /// links' settings, a repetition restores them.
+    pub(crate) fn find_repeated(&self, layer: &FaultLayer) -> Option<String> {
+        let state = self.lock();
+        let index = (state.layers.iter()).rposition(|old| old.is_repeated_by(layer))?;
+
+        let is_overridden = |(ends, effect): &(LinkEnds, LinkEffect)| {
+            !effect.blocks_traffic() && layer.links.iter().any(|(own, _)| own == ends)
+        };
+        let mut later_links = state.layers[index + 1..]
+            .iter()
+            .flat_map(|later| &later.links);
+        let sets_links = layer
+            .links
+            .iter()
+            .any(|(_, effect)| !effect.blocks_traffic());
+        (!sets_links || !later_links.any(is_overridden)).then(|| state.layers[index].id.clone())
+    }
+
     /// Adds a fault and removes the earlier ones that it overrides completely. Returns their ids,
     /// and a receiver for the time at which the change took effect.
     pub fn inject(
@@ -450,6 +484,43 @@ mod tests {
             .lock()
             .compose_link_matrix()
             .link(pair.0, pair.1)
+    }
+
+    #[test]
+    fn only_the_same_constant_effect_on_the_same_links_is_a_repetition() {
+        let net = Loopback::claim(&[]).unwrap();
+        let block = |style| LinkEffect::Block(style, ClientScope::Between);
+        let both = [(0, 1), (1, 0)];
+        let timed = |id, effect| FaultLayer {
+            is_passing: true,
+            ..layer(id, &both, effect)
+        };
+        let link_faults = LinkFaultSet::new(LinkMatrix::fault_free(3), 1);
+        link_faults.inject(&net, timed("f1", block(PartitionStyle::Drop)));
+        link_faults.inject(&net, timed("l2", delay(5)));
+        link_faults.inject(&net, timed("l3", delay(7)));
+
+        let flap = FaultLayer {
+            is_varying: true,
+            ..layer("", &both, block(PartitionStyle::Drop))
+        };
+        for (new, repeated) in [
+            (
+                layer("", &[(1, 0), (0, 1)], block(PartitionStyle::Drop)),
+                Some("f1"),
+            ),
+            (layer("", &[(0, 1)], block(PartitionStyle::Drop)), None),
+            (layer("", &both, block(PartitionStyle::Jam)), None),
+            (flap, None),
+            (layer("", &both, delay(7)), Some("l3")),
+            (layer("", &both, delay(5)), None),
+        ] {
+            assert_eq!(
+                link_faults.find_repeated(&new).as_deref(),
+                repeated,
+                "{new:?}"
+            );
+        }
     }
 
     #[test]

@@ -1,15 +1,6 @@
 //! Link profiles: base settings for all links of a lab, written in TOML.
 //!
-//! Nodes are assigned round-robin to `sites` sites. `within` configures the links inside a site,
-//! `between` those between sites, and `pair` overrides `between` for two particular sites. The
-//! settings are named as in `link set`:
-//!
-//! ```toml
-//! sites = 2
-//! within = { delay = "250us" }
-//! between = { delay = "20ms", jitter = "1ms", loss = "0.01%" }
-//! pair = [{ sites = [1, 2], link = { rate = "10mbit", queue = "64k" } }]
-//! ```
+//! Nodes are assigned to the sites in turn. `docs/lab/faults.md` describes the format.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -214,6 +205,12 @@ impl LinkProfile {
             between: file.between.parse()?,
             pairs,
         })
+    }
+
+    /// Returns the number of sites.
+    #[must_use]
+    pub fn site_count(&self) -> usize {
+        self.sites
     }
 
     /// Returns the settings for the link between two network slots.

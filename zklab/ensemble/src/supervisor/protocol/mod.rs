@@ -368,6 +368,9 @@ pub struct UpReport {
     pub phases: Vec<(String, f64)>,
     /// The nodes.
     pub nodes: Vec<UpNode>,
+    /// The nodes of each site, if the lab has a link profile.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<Vec<NodeId>>,
     /// The addresses that the lab offers on the host, by purpose and in the order of the nodes.
     #[serde(default)]
     pub ports: Vec<(String, Vec<String>)>,

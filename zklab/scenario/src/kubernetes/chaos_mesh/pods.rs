@@ -66,6 +66,13 @@ impl WorkflowBuilder<'_> {
             return Ok(nodes.into_iter().map(NodeId::index).collect());
         }
 
+        if let Some(number) = select::parse_site(selector) {
+            let sites = self.plan.sites(self.plan.total_nodes());
+            let sites = sites.map_err(|failure| failure.cause)?;
+            let nodes = select::nodes_of_site(&sites, number).map_err(|failure| failure.cause)?;
+            return Ok(nodes.iter().copied().map(NodeId::index).collect());
+        }
+
         let all = self.all_pods();
         let (voters, observers) = all.split_at(self.plan.lab.nodes.into());
         let (role, index) = selector.split_once('[').unwrap_or((selector, ""));

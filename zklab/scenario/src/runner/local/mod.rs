@@ -172,6 +172,11 @@ impl Site for LocalSite {
         facts.host.exhaustion = resource_exhaustion::detect(dirs, &events, self.oom_kills);
 
         run.record_effects(executor, &events, &mut facts);
+        if run.driver.test().is_none() {
+            let untested = executor.find_untested(&events).await;
+            facts.steps.without_effect.extend(untested.reasons);
+            facts.notes.extend(untested.note);
+        }
         run.record_host_load(host);
         run.record.applications =
             apps::record(executor, run.case, run.driver.test(), info, &events);
