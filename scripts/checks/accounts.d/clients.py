@@ -20,6 +20,8 @@ SESSION_TIMEOUT_MS = 10_000
 READ_TIMEOUT = 3
 REQUEST_INTERVAL = 0.05
 RECORDED_WAIT_MIN = 0.02
+# The lab does not count a session that is opened with this password among the clients.
+PROBE_PASSWORD = b"zklab probe only"
 
 
 def buffer(data: bytes) -> bytes:
@@ -63,27 +65,30 @@ class PipeliningClient:
                 return
             with contextlib.suppress(OSError), socket.create_connection(self.addresses[node], 1) as connection:
                 connection.settimeout(READ_TIMEOUT)
-                try:
-                    self.use(node, connection, has_stopped)
-                finally:
-                    # Only a session can go on waiting.
-                    if not self.session:
-                        self.end_wait()
+                self.use(node, connection, has_stopped)
 
     def use(self, node: str, connection: socket.socket, has_stopped: threading.Event) -> None:
         self.waiting = self.waiting or (node, time.monotonic())
         connection.sendall(handshake(self.session, self.password))
         response = receive(connection)
-        self.end_wait()
         self.session, self.password = struct.unpack(">q", response[8:16])[0], response[20:36]
 
         xids = itertools.count(1)
-        while self.session and not has_stopped.wait(REQUEST_INTERVAL):
-            self.waiting = (node, time.monotonic())
+        while self.session:
+            sent = (node, time.monotonic())
+            self.waiting = self.waiting or sent
             connection.sendall(b"".join(set_request(next(xids), b"small") for _ in range(self.depth)))
+
+            # The wait for a connection lasts until the first repeated write has been answered.
             for _ in range(self.depth):
                 receive(connection)
+                if self.waiting != sent:
+                    self.end_wait()
+                    self.waiting = sent
             self.end_wait()
+
+            if has_stopped.wait(REQUEST_INTERVAL):
+                return
 
     def end_wait(self) -> None:
         if self.waiting and time.monotonic() - self.waiting[1] >= RECORDED_WAIT_MIN:

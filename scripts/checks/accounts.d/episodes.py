@@ -1,5 +1,6 @@
 """The faults that scripts/checks/accounts injects, each with what must follow from it."""
 
+import itertools
 import json
 import os
 import random
@@ -14,6 +15,8 @@ from typing import Any
 
 from clients import Address
 from observers import Observers
+
+LAB_NUMBERS = itertools.count(1)
 
 
 @dataclass
@@ -39,18 +42,21 @@ class Action:
 class Lab:
     def __init__(self, program: str, server_program: str, directory: str) -> None:
         self.server_program = server_program
-        self.command = [program, "-L", f"accounts-{os.getpid()}", "--json"]
+        self.command = [program, "-L", f"accounts-{os.getpid()}-{next(LAB_NUMBERS)}"]
         self.directory = directory
         self.actions: list[Action] = []
         # A harmless command that follows each fault at once.
         self.distraction: str | None = None
         self.problems: list[str] = []
 
-    def run(self, line: str) -> Any:
+    def text(self, line: str) -> str:
         done = subprocess.run([*self.command, *line.split()], cwd=self.directory, capture_output=True, text=True, check=False)
         if done.returncode:
             sys.exit(f"error: zklab {line}: {done.stdout}{done.stderr}")
-        return json.loads(done.stdout.splitlines()[-1])
+        return done.stdout
+
+    def run(self, line: str) -> Any:
+        return json.loads(self.text(f"--json {line}").splitlines()[-1])
 
     def act(self, line: str, perform: Callable[[], object] | None = None, **expected: Any) -> None:
         """Runs a command of zklab, or else `perform`. `expected` has the other fields of the action."""

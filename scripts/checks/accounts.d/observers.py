@@ -13,6 +13,7 @@ from typing import Self
 
 from clients import (
     CREATE,
+    PROBE_PASSWORD,
     Address,
     PipeliningClient,
     Wait,
@@ -36,7 +37,7 @@ class Poll:
 
 
 class Observers:
-    """A poller and a pipelining client for each server, and one writer."""
+    """A poller and a pipelining client for each server, and one writer that is a probe."""
 
     def __init__(self, addresses: dict[str, Address]) -> None:
         self.addresses = addresses
@@ -48,7 +49,7 @@ class Observers:
         self.threads = [threading.Thread(target=self.poll, args=(node,)) for node in addresses]
         self.threads.append(threading.Thread(target=self.write))
 
-        # The waits of all these clients, on their own clocks.
+        # The waits of the pipelining clients, on their own clocks.
         self.waits: list[Wait] = []
         clients = [PipeliningClient(addresses, node, 8, self.waits.append) for node in addresses]
         self.threads += [threading.Thread(target=client.run, args=(self.has_stopped,)) for client in clients]
@@ -78,27 +79,23 @@ class Observers:
             leader = self.leader()
             if leader:
                 with contextlib.suppress(OSError), socket.create_connection(self.addresses[leader], 1) as connection:
-                    self.write_through(leader, connection)
+                    self.write_through(connection)
 
-    def exchange(self, node: str, connection: socket.socket, request: bytes) -> bytes:
-        sent = time.monotonic()
-        try:
-            connection.sendall(request)
-            return receive(connection)
-        finally:
-            self.waits.append((node, sent, time.monotonic()))
+    def exchange(self, connection: socket.socket, request: bytes) -> bytes:
+        connection.sendall(request)
+        return receive(connection)
 
-    def write_through(self, node: str, connection: socket.socket) -> None:
-        self.exchange(node, connection, handshake())
+    def write_through(self, connection: socket.socket) -> None:
+        self.exchange(connection, handshake(password=PROBE_PASSWORD))
         open_acl = struct.pack(">ii", 1, 31) + buffer(b"world") + buffer(b"anyone")
         create = struct.pack(">ii", 1, CREATE) + buffer(b"/value") + buffer(b"") + open_acl + bytes(4)
-        self.exchange(node, connection, buffer(create))
+        self.exchange(connection, buffer(create))
 
         for xid in itertools.count(2):
             if self.has_stopped.wait(WRITE_INTERVAL):
                 return
             sent = time.monotonic()
-            if self.exchange(node, connection, set_request(xid, self.value))[12:16] == bytes(4):
+            if self.exchange(connection, set_request(xid, self.value))[12:16] == bytes(4):
                 self.writes.append((sent, time.monotonic()))
 
     def leader(self) -> str | None:
