@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use zklab_base::event::election::ElectionRecord;
-use zklab_base::event::{FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
+use zklab_base::event::{ClientWait, FaultDetails, FaultKind, LabEvent, LabEventKind, Role};
 use zklab_base::exit_reason::ExitReason;
 use zklab_base::id::{NodeId, VotingRole};
 
@@ -58,6 +58,7 @@ pub struct AccountBuilder {
     application_events: Vec<LabEvent>,
     has_owners: bool,
     waits: WaitLog,
+    pending_waits: Vec<ClientWait>,
     /// The write pause that has not ended.
     open_pause_us: Option<Range<u64>>,
     /// Whether the lab's own clients wrote throughout.
@@ -346,7 +347,9 @@ impl AccountBuilder {
 
     fn on_start(&mut self, t_us: u64, node: NodeId) {
         self.disk_errors.remove(&node);
-        self.active.end(&ActiveId::Exit(node));
+        if let Some(exit) = self.active.end(&ActiveId::Exit(node)) {
+            self.list.steps[exit].restarted_us = Some(t_us);
+        }
 
         let step = match self.active.ending(node) {
             Some(active) if active.kind == FaultKind::Restart => active.step,
@@ -609,6 +612,11 @@ impl AccountBuilder {
         self.open_pause_us = pause;
     }
 
+    /// Sets the waits that have not ended, as far as they have been observed.
+    pub fn set_pending_waits(&mut self, waits: Vec<ClientWait>) {
+        self.pending_waits = waits;
+    }
+
     /// Returns the account of a period. What had ended before the period is left out.
     pub fn account(&self, period: Range<u64>) -> Account {
         let explain = |election: &mut Election| self.elections.explain(election, &self.recorder);
@@ -637,6 +645,9 @@ impl AccountBuilder {
             notes: self.waits.unmeasured.iter().cloned().collect(),
             clients: self.waits.clients.iter().cloned().collect(),
             lost_sessions: self.waits.lost_sessions_since(period.start),
+            unmeasured: self.waits.unmeasured.iter().cloned().collect(),
+            waits: self.waits.waits_since(period.start).collect(),
+            pending_waits: self.pending_waits.clone(),
             settings: self.settings.clone(),
             first_leader,
             incidents,
@@ -646,7 +657,7 @@ impl AccountBuilder {
             ..Account::default()
         };
 
-        account.set_waits(self.waits.waits_since(period.start));
+        account.update_costs();
 
         let last = account.elections().pop();
         let record = last.and_then(|last| self.recorder.record_near(last.at_us, last.epoch));

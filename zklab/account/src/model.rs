@@ -8,6 +8,8 @@ use zklab_base::event::election::{CatchUp, Criterion, ElectionRecord};
 use zklab_base::event::{ClientWait, HexZxid, LostSession};
 use zklab_base::id::NodeId;
 
+use crate::costs::CostRow;
+
 /// What happened in a lab during some period.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -27,7 +29,9 @@ pub struct Account {
     pub healed_us: Option<u64>,
     /// When there was a quorum after `healed_us`, and all reachable servers had caught up.
     pub caught_up_us: Option<u64>,
-    /// Each server's longest wait between two lines of the timeline, in the order of their ends.
+    /// What each set of faults has cost, in time order.
+    pub costs: Vec<CostRow>,
+    /// The longest wait of each row of `costs`, server and name, in the order of their ends.
     pub waits: Vec<ClientWait>,
     /// Each server's longest wait of those that had not ended at the end of the period.
     pub pending_waits: Vec<ClientWait>,
@@ -48,6 +52,8 @@ pub struct Account {
     pub convergence_us: Option<u64>,
     /// The votes and the synchronizations of the period's last election.
     pub last_election: Option<ElectionRecord>,
+    /// Those of the `notes` that say whose waits were not measured.
+    pub unmeasured: Vec<String>,
     /// What the account lacks, as sentences.
     pub notes: Vec<String>,
     /// End of the period.
@@ -85,7 +91,7 @@ pub struct IncidentStep {
     pub is_active: bool,
     /// When the fault was healed, unless a start healed it, which is a step of its own.
     pub healed_us: Option<u64>,
-    /// When a start ended the fault.
+    /// When a start ended the fault or the crash.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restarted_us: Option<u64>,
     /// The outages that began with this step.
@@ -278,7 +284,7 @@ pub fn are_simultaneous(one_us: u64, other_us: u64) -> bool {
 
 impl Account {
     /// Version of the current definitions.
-    pub const VERSION: u32 = 1;
+    pub const VERSION: u32 = 2;
 
     /// Returns the time from the last heal until the servers had converged, or else to the end.
     #[must_use]

@@ -45,7 +45,7 @@ pub fn join_names<T: std::fmt::Display>(nodes: &[T]) -> String {
     }
 }
 
-fn format_count(count: u64, noun: &str) -> String {
+pub(crate) fn format_count(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -65,60 +65,6 @@ impl Account {
             return Some("default settings".to_owned());
         }
         Some(format!("settings: {}", settings.join(" ")))
-    }
-
-    /// Sums up the elections, the outages and the clients' waits in one line.
-    pub fn summary(&self) -> String {
-        let elections = self.elections();
-        let mut parts = vec![match elections.len() {
-            0 => "no election".to_owned(),
-            count => format_count(count as u64, "election"),
-        }];
-
-        let outages = self.outages().map(|outage| outage.during(self.end_us));
-        let lengths_us = Vec::from_iter(outages.map(|outage| length_us(&outage)));
-        let total = format_duration(lengths_us.iter().sum());
-        let so_far_without = so_far(self.outages().any(|outage| outage.to_us.is_none()));
-        parts.push(match lengths_us.len() {
-            0 => "no loss of the quorum".to_owned(),
-            1 => format!("no quorum for {total}{so_far_without}"),
-            count => format!("no quorum {count} times, {total} in all{so_far_without}"),
-        });
-
-        let waits = self.waits.iter().chain(&self.pending_waits);
-        parts.extend(waits.max_by_key(|wait| wait.length_us()).map(|longest| {
-            let length = format_duration(longest.length_us());
-            format!(
-                "clients waited up to {length}{}",
-                so_far(self.pending_waits.contains(longest))
-            )
-        }));
-        parts.extend(self.describe_write_pause());
-        parts.extend(self.describe_unexplained_pause());
-
-        if (elections.iter()).any(|election| election.lost_history.is_some()) {
-            parts.push("history was lost".to_owned());
-        }
-        parts.join("; ")
-    }
-
-    /// Describes the longest write pause. A running lab that measures its clients' waits has those
-    /// instead, because its own clients write only at times.
-    pub(crate) fn describe_write_pause(&self) -> Option<String> {
-        let is_shown = self.has_workload || !self.has_waits;
-        let pause = self.longest_write_pause_us.as_ref().filter(|_| is_shown)?;
-        let length = format_duration(length_us(pause));
-        Some(format!(
-            "longest write pause {length}{}",
-            so_far(self.is_write_pending)
-        ))
-    }
-
-    pub(crate) fn describe_unexplained_pause(&self) -> Option<String> {
-        let length = format_duration(length_us(self.unexplained_pause_us.as_ref()?));
-        Some(format!(
-            "no write for {length} while a majority was connected"
-        ))
     }
 }
 
@@ -315,7 +261,7 @@ pub(crate) fn describe_group(group: &[&NodeCatchUp], end_us: u64) -> String {
     match describe_means(group) {
         Some(means) => format!("{text}: {means}"),
         None if first.to_us.is_some() && !first.is_interrupted && first.has_rejoined => {
-            format!("{text}; the means were not observed")
+            format!("{text}; its synchronization was not observed")
         }
         None => text,
     }
@@ -339,15 +285,22 @@ fn describe_means(group: &[&NodeCatchUp]) -> Option<String> {
     };
 
     let mut parts = vec![format_mode(sync.mode)];
-    parts.extend(amount(|each| each.snapshot_bytes, format_size).map(|(_, size)| size));
+    if sync.mode == SyncMode::Snap {
+        let size = amount(|each| each.snapshot_bytes, format_size);
+        let size = size
+            .map(|(_, size)| format!(" ({size})"))
+            .unwrap_or_default();
+        parts.push(format!("received a copy of all data{size}"));
+    }
     match amount(|each| each.sync?.discarded, txns) {
         Some((1.., discarded)) => parts.push(format!("discarded {discarded}")),
         None if sync.mode == SyncMode::Trunc => parts.push("discarded an unknown number".into()),
         _ => {}
     }
     match (amount(|each| each.sync?.received, txns), sync.mode) {
-        (Some((0, _)), SyncMode::Diff) => parts.push("lacked nothing".to_owned()),
+        (Some((0, _)), SyncMode::Diff) => parts.push("no transaction was missing".to_owned()),
         (Some((1.., received)), SyncMode::Diff) => parts.push(received),
+        (Some((1.., received)), SyncMode::Snap) => parts.push(format!("then {received}")),
         (Some((1.., received)), _) => parts.push(format!("received {received}")),
         (None, SyncMode::Diff) => parts.push("amount unknown".to_owned()),
         _ => {}

@@ -3,15 +3,14 @@
 //! Each line stands at the time when its subject ended, so a cause precedes its effect. What has not
 //! ended stands at the end of the period.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 
-use zklab_base::event::ClientWait;
-use zklab_base::time_text::{format_duration, format_offset};
+use zklab_base::time_text::format_duration;
 
-use crate::model::{Account, CatchUpCause, IncidentStep, are_simultaneous, length_us};
-use crate::text::{describe_group, group_catch_ups, join_names, so_far};
-use crate::waits::longest_by_group;
+use crate::commands::Command;
+use crate::costs::{CostRow, RowWait, describe_lost_sessions};
+use crate::model::{Account, CatchUpCause, IncidentStep, are_simultaneous};
+use crate::text::{describe_group, group_catch_ups, so_far};
 
 /// Subject of a [`TimelineLine`]. Lines of one moment have this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +23,7 @@ pub enum LineKind {
     CatchUp,
     /// A path's time without its owner.
     Owner,
-    /// The clients' waits, or a write pause.
+    /// The longest wait or the lost sessions of a row of costs.
     Wait,
 }
 
@@ -55,143 +54,50 @@ impl TimelineLine {
     pub fn at_us(&self) -> u64 {
         self.during_us.end
     }
-}
 
-/// The steps of one command, which has hit its servers at once.
-struct Command<'a> {
-    steps: Vec<&'a IncidentStep>,
-}
-
-/// Splits a step's description into its command and the servers that the command has hit.
-fn split_targets(step: &IncidentStep) -> (&str, &str) {
-    let what = step.what.as_str();
-    match step.fault {
-        Some(_) => (what
-            .strip_suffix(')')
-            .and_then(|rest| rest.rsplit_once(" (")))
-        .unwrap_or((what, "")),
-        None => (what.strip_prefix("start ")).map_or((what, ""), |node| ("start", node)),
-    }
-}
-
-impl Command<'_> {
-    /// Returns the description, such as `kill followers (n1 n2)`.
-    fn text(&self) -> String {
-        let first = self.steps[0];
-        let (command, _) = split_targets(first);
-        let targets = self.steps.iter().map(|step| split_targets(step).1);
-        let mut targets = Vec::from_iter(targets.filter(|targets| !targets.is_empty()));
-        targets.dedup();
-
-        match (targets.join(" "), &first.fault) {
-            (targets, _) if targets.is_empty() => command.to_owned(),
-            (targets, Some(_)) => format!("{command} ({targets})"),
-            (targets, None) => format!("{command} {targets}"),
-        }
-    }
-
-    /// Returns the time in which the command's faults were active.
-    fn during_us(&self) -> Range<u64> {
-        let end_us = |step: &&IncidentStep| match step.is_active {
-            true => u64::MAX,
-            false => step.healed_us.or(step.restarted_us).unwrap_or(step.at_us),
-        };
-        self.steps[0].at_us..self.steps.iter().map(end_us).fold(0, u64::max)
-    }
-
-    fn is_active_within(&self, period: &Range<u64>) -> bool {
-        let during_us = self.during_us();
-        !during_us.is_empty() && during_us.start <= period.end && during_us.end >= period.start
+    /// Returns the key by which the lines are sorted.
+    pub fn order(&self) -> (u64, LineKind) {
+        (self.at_us(), self.kind)
     }
 }
 
 impl Account {
     /// Returns the timeline.
     pub fn timeline(&self) -> Vec<TimelineLine> {
-        let mut lines = self.lines_without_waits();
-        let mut wait_lines = Vec::new();
-        for (count, waits) in
-            longest_by_group(self.waits.clone(), |wait| lines_before(&lines, wait))
-        {
-            let mut line = wait_line(&Vec::from_iter(waits.into_values()), false);
-            let previous_us = lines[..count].last().map_or(0, TimelineLine::at_us);
-            line.during_us.end = line.at_us().max(previous_us);
-            wait_lines.push(line);
-        }
-
-        lines.extend(wait_lines);
-        lines
-            .extend((!self.pending_waits.is_empty()).then(|| wait_line(&self.pending_waits, true)));
-        lines.sort_by_key(|line| (line.at_us(), line.kind));
-        lines
-    }
-
-    /// Keeps of `waits` each server's longest between two lines.
-    pub(crate) fn set_waits(&mut self, waits: impl IntoIterator<Item = ClientWait>) {
-        let lines = self.lines_without_waits();
-        let groups = longest_by_group(waits, |wait| lines_before(&lines, wait));
-        self.waits = Vec::from_iter(groups.into_values().flat_map(BTreeMap::into_values));
-        self.waits.sort_by_key(|wait| wait.to_us);
-    }
-
-    /// Describes the faults that were active at some time of a period.
-    pub fn faults_within(&self, period: &Range<u64>) -> Vec<String> {
-        let commands = self.commands();
-        let active = commands
-            .iter()
-            .filter(|command| command.is_active_within(period));
-        active.map(Command::text).collect()
-    }
-
-    fn commands(&self) -> Vec<Command<'_>> {
-        let mut commands: Vec<Command<'_>> = Vec::new();
-        for step in self.steps() {
-            let is_same = |command: &&mut Command<'_>| {
-                split_targets(command.steps[0]).0 == split_targets(step).0
-            };
-            let is_recent = |command: &&mut Command<'_>| {
-                (command.steps.last()).is_some_and(|last| are_simultaneous(last.at_us, step.at_us))
-            };
-            match commands
-                .iter_mut()
-                .rev()
-                .take_while(is_recent)
-                .find(is_same)
-            {
-                Some(command) => command.steps.push(step),
-                None => commands.push(Command { steps: vec![step] }),
-            }
-        }
-        commands
-    }
-
-    fn lines_without_waits(&self) -> Vec<TimelineLine> {
         let first_leader = self.first_leader.iter().map(|election| {
             let at_us = election.at_us;
             TimelineLine::new(LineKind::Quorum, at_us..at_us, election.describe(""))
         });
 
         let mut lines = Vec::from_iter(first_leader);
-        lines.extend(self.step_lines());
+        lines.extend(self.step_lines(", not healed"));
         for step in self.steps() {
             lines.extend(self.quorum_lines(step));
             lines.extend(self.recovery_lines(step));
         }
         lines.extend(self.catch_up_lines());
-        lines.extend(self.write_pause_lines());
-        lines.sort_by_key(|line| (line.at_us(), line.kind));
+        lines.extend(self.costs.iter().flat_map(|row| self.client_lines(row)));
+        lines.sort_by_key(TimelineLine::order);
         lines
     }
 
-    /// Returns a line for each command, and one for each heal.
-    fn step_lines(&self) -> Vec<TimelineLine> {
+    /// Returns the lines of the faults, heals, starts and elections.
+    pub(crate) fn log_lines(&self) -> Vec<TimelineLine> {
+        let mut lines = self.step_lines("");
+        lines.extend(self.steps().flat_map(|step| self.quorum_lines(step)));
+        lines.retain(|line| !line.is_detail);
+        lines.sort_by_key(TimelineLine::order);
+        lines
+    }
+
+    /// Returns a line for each command, and one for each heal. `active_mark` follows an active fault.
+    fn step_lines(&self, active_mark: &str) -> Vec<TimelineLine> {
         let commands = self.commands();
         let mut lines = Vec::new();
         let mut heals = Vec::new();
         for (index, command) in commands.iter().enumerate() {
             let at_us = command.steps[0].at_us;
-            let is_active = command.steps.iter().any(|step| step.is_active);
-            let text = command.text() + if is_active { ", not healed" } else { "" };
+            let text = command.text() + if command.is_active() { active_mark } else { "" };
             lines.push(TimelineLine::new(LineKind::Step, at_us..at_us, text));
 
             let heals_us = command.steps.iter().filter_map(|step| step.healed_us);
@@ -280,21 +186,27 @@ impl Account {
         lines
     }
 
-    /// Returns the lines of the figures that `no_writes_max` and `quorum_regained_within` read.
-    fn write_pause_lines(&self) -> Vec<TimelineLine> {
-        let longest = self
-            .longest_write_pause_us
-            .clone()
-            .zip(self.describe_write_pause());
-        let unexplained = self
-            .unexplained_pause_us
-            .clone()
-            .zip(self.describe_unexplained_pause());
-        let line = |(pause, text): (Range<u64>, String)| TimelineLine {
-            is_detail: are_simultaneous(pause.start, pause.end),
-            ..TimelineLine::new(LineKind::Wait, pause, text)
-        };
-        longest.into_iter().chain(unexplained).map(line).collect()
+    /// Returns the lines of a row's longest wait and of its lost sessions.
+    fn client_lines(&self, row: &CostRow) -> Vec<TimelineLine> {
+        let mut lines = Vec::new();
+        let mut during_us = row.at_us..row.at_us;
+        if let Some(longest) = row.waits.first() {
+            let end_us = if longest.is_pending {
+                self.end_us
+            } else {
+                longest.wait.to_us
+            };
+            during_us = longest.wait.from_us..end_us;
+            lines.push(TimelineLine::new(
+                LineKind::Wait,
+                during_us.clone(),
+                describe_wait(longest),
+            ));
+        }
+
+        let losses = describe_lost_sessions(&row.lost_sessions);
+        lines.extend(losses.map(|text| TimelineLine::new(LineKind::Wait, during_us, text)));
+        lines
     }
 }
 
@@ -307,7 +219,10 @@ fn short_name(commands: &[Command<'_>], index: usize, healed_us: u64) -> String 
 
     let others = commands.iter().enumerate();
     let others = others.filter(|(other, command)| {
-        *other != index && command.is_active_within(&(healed_us..healed_us))
+        let during_us = command.during_us();
+        *other != index
+            && !during_us.is_empty()
+            && (during_us.start..=during_us.end).contains(&healed_us)
     });
     let others = Vec::from_iter(others.map(|(_, command)| command.text() + " "));
 
@@ -321,49 +236,22 @@ fn short_name(commands: &[Command<'_>], index: usize, healed_us: u64) -> String 
     starts.find(is_unique).unwrap_or(text.clone())
 }
 
-/// Returns the number of lines that precede a wait. The findings of the moment at which it ends
-/// precede it too, so that the waits around one election share a line.
-fn lines_before(lines: &[TimelineLine], wait: &ClientWait) -> usize {
-    let earlier = lines.partition_point(|line| line.at_us() <= wait.to_us);
-    let is_of_same_moment = |line: &&TimelineLine| {
-        line.kind != LineKind::Step && are_simultaneous(line.at_us(), wait.to_us)
+/// Describes the longest wait of a row, such as `clients waited up to 3.6 s: java on n3`.
+fn describe_wait(longest: &RowWait) -> String {
+    let wait = &longest.wait;
+    let bound = if wait.is_lower_bound {
+        "at least"
+    } else {
+        "up to"
     };
-    earlier
-        + lines[earlier..]
-            .iter()
-            .take_while(is_of_same_moment)
-            .count()
-}
-
-/// Returns the line of some servers' waits, which has the times of the longest. Those that are equal
-/// to 0.1 s share a figure.
-fn wait_line(waits: &[ClientWait], is_pending: bool) -> TimelineLine {
-    let mut groups: Vec<Vec<&ClientWait>> = Vec::new();
-    for wait in waits {
-        let is_alike = |group: &&mut Vec<&ClientWait>| {
-            format_offset(group[0].length_us()) == format_offset(wait.length_us())
-        };
-        match groups.iter_mut().find(is_alike) {
-            Some(group) => group.push(wait),
-            None => groups.push(vec![wait]),
-        }
-    }
-
-    let parts = groups.iter().map(|group| {
-        let longest_us = group.iter().map(|wait| wait.length_us()).fold(0, u64::max);
-        let nodes = Vec::from_iter(group.iter().map(|wait| wait.node));
-        format!("{} on {}", format_duration(longest_us), join_names(&nodes))
-    });
-    let verb = if is_pending { "have waited" } else { "waited" };
-    let text = format!(
-        "clients {verb} up to {}{}",
-        Vec::from_iter(parts).join(", "),
-        so_far(is_pending)
-    );
-
-    let longest = waits
-        .iter()
-        .map(|wait| wait.from_us..wait.to_us)
-        .max_by_key(length_us);
-    TimelineLine::new(LineKind::Wait, longest.unwrap_or_default(), text)
+    let length = format_duration(wait.length_us());
+    let so_far = so_far(longest.is_pending);
+    let client = match wait.client.as_str() {
+        "" => String::new(),
+        name => format!(": {name}"),
+    };
+    format!(
+        "clients waited {bound} {length}{so_far}{client} on {}",
+        wait.node
+    )
 }

@@ -82,19 +82,3 @@ impl WaitLog {
         recent.cloned().max_by_key(length_us)
     }
 }
-
-/// Returns each server's longest wait in each group of waits. `group_of` maps a wait to its group.
-pub(crate) fn longest_by_group<G: Ord>(
-    waits: impl IntoIterator<Item = ClientWait>,
-    group_of: impl Fn(&ClientWait) -> G,
-) -> BTreeMap<G, BTreeMap<NodeId, ClientWait>> {
-    let mut groups: BTreeMap<G, BTreeMap<NodeId, ClientWait>> = BTreeMap::new();
-    for wait in waits {
-        let group = groups.entry(group_of(&wait)).or_default();
-        let known = group.entry(wait.node).or_insert(wait.clone());
-        if wait.length_us() > known.length_us() {
-            *known = wait;
-        }
-    }
-    groups
-}

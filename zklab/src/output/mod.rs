@@ -124,12 +124,15 @@ impl Printer {
     /// Wraps `text` to the line width, and indents continuation lines by `indent` spaces.
     #[must_use]
     pub fn wrap(&self, text: &str, indent: usize) -> String {
-        let indent = " ".repeat(indent);
-        let options = textwrap::Options::new(self.width)
-            .subsequent_indent(&indent)
-            .break_words(false)
-            .word_splitter(textwrap::WordSplitter::NoHyphenation);
-        textwrap::fill(text, options)
+        text::wrap(text, self.width, indent)
+    }
+
+    /// Wraps a sentence for a terminal. A script gets one line.
+    pub(crate) fn fit(&self, text: &str, indent: usize) -> String {
+        match io::stdout().is_terminal() {
+            true => self.wrap(text, indent),
+            false => text.to_owned(),
+        }
     }
 
     /// Prints a line to stdout, except in JSON or quiet mode.
@@ -143,11 +146,7 @@ impl Printer {
     /// Like [`Self::line`], for a sentence. On a terminal, it is wrapped with this indentation; a
     /// script gets one line.
     pub(crate) fn sentence(&self, text: &str, indent: usize) {
-        if io::stdout().is_terminal() {
-            self.line(&self.wrap(text, indent));
-        } else {
-            self.line(text);
-        }
+        self.line(&self.fit(text, indent));
     }
 
     /// Like [`Self::line`], but in verbose mode only.

@@ -111,6 +111,13 @@ impl<'p> Table<'p> {
         })
     }
 
+    /// Appends a text cell that spans the remaining columns.
+    pub(crate) fn cell_to_end(&mut self, text: impl Display) -> &mut Self {
+        let count = self.titles.len() - self.column.unwrap_or_default();
+        self.page.element("td", &[("colspan", &count)], text);
+        self
+    }
+
     /// Appends a cell whose markup `fill` writes.
     pub(crate) fn markup_cell(&mut self, class: &str, fill: impl FnOnce(&mut Markup)) -> &mut Self {
         let column = self.column.unwrap_or_default();

@@ -18,6 +18,21 @@ pub(crate) fn format_count(number: u64) -> String {
     text
 }
 
+/// Wraps `text` to a width, and indents continuation lines by `indent` spaces.
+pub(crate) fn wrap(text: &str, width: usize, indent: usize) -> String {
+    let indent = " ".repeat(indent);
+    let options = textwrap::Options::new(width)
+        .subsequent_indent(&indent)
+        .break_words(false)
+        .word_splitter(textwrap::WordSplitter::NoHyphenation);
+    textwrap::fill(text, options)
+}
+
+/// Replaces the control characters in a user's text, which would act on the terminal.
+pub(crate) fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
 /// Formats a borderless table with two spaces between columns. The columns in `right` are
 /// right-aligned.
 #[must_use]

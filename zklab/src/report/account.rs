@@ -4,20 +4,16 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use serde_json::{Value, json};
-use zklab_account::{Account, LineKind, TimelineLine, length_us};
+use zklab_account::{Account, LineKind, TimelineLine};
 use zklab_base::time_text::{format_offset, format_time_of_day};
-use zklab_scenario::artifacts::load_series::LoadSeries;
-use zklab_scenario::artifacts::record::{RunRecord, Verdict};
+use zklab_scenario::artifacts::record::RunRecord;
 
-use super::analysis::witness;
+use super::costs::TableFormat;
 use crate::output::Printer;
+use crate::output::text::wrap;
 
-/// Number of rows up to which the terminal shows the whole timeline.
-const COMPLETE_ROWS_MAX: usize = 34;
 /// Number of lines that an excerpt keeps at each end of a long period.
 const EXCERPT_EDGE_LINES: usize = 6;
-/// Maximum number of active faults that a failure names.
-const NAMED_FAULTS_MAX: usize = 12;
 
 /// One line of the timeline, or the mark for those that are left out.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,12 +55,17 @@ impl RowStyle {
         lines
     }
 
+    /// Formats a time since the start of the lab.
+    pub(crate) fn time(self, at_us: u64) -> String {
+        match self.start_unix_ms {
+            Some(start_ms) => format_time_of_day(start_ms + at_us / 1000),
+            None => format_offset(at_us),
+        }
+    }
+
     fn row(self, line: &TimelineLine) -> AccountRow {
         AccountRow {
-            time: match self.start_unix_ms {
-                Some(start_ms) => format_time_of_day(start_ms + line.at_us() / 1000),
-                None => format_offset(line.at_us()),
-            },
+            time: self.time(line.at_us()),
             text: line.text.clone(),
             is_step: line.kind == LineKind::Step,
         }
@@ -85,67 +86,6 @@ pub(crate) fn timeline_json(run: &RunRecord) -> Value {
         let utc = unix_ms.map(format_time_of_day);
         json!({"at_us": line.at_us(), "unix_ms": unix_ms, "utc": utc, "text": line.text})
     }))
-}
-
-/// Returns all rows, or else the worst moments and a sentence that introduces them, if `row_count`
-/// finds that all would not fit a screen.
-pub(crate) fn screen_rows(
-    account: &Account,
-    style: RowStyle,
-    row_count: impl Fn(&[AccountRow]) -> usize,
-) -> (Option<String>, Vec<AccountRow>) {
-    let rows = all_rows(account, style);
-    if style.is_complete || row_count(&rows) <= COMPLETE_ROWS_MAX {
-        return (None, rows);
-    }
-
-    let intro = "the worst moments and the end; -v and the HTML file have the whole timeline:";
-    (Some(intro.to_owned()), worst_rows(account, style))
-}
-
-/// Returns the longest line of each kind, the first crash and the first loss of history, each with
-/// the step before it, and the last lines.
-fn worst_rows(account: &Account, style: RowStyle) -> Vec<AccountRow> {
-    let lines = style.lines(account);
-    let longest = |kind| {
-        let of_kind = lines
-            .iter()
-            .enumerate()
-            .filter(|(_, line)| line.kind == kind);
-        Some(
-            of_kind
-                .max_by_key(|(_, line)| length_us(&line.during_us))?
-                .0,
-        )
-    };
-    let kinds = [
-        LineKind::Quorum,
-        LineKind::CatchUp,
-        LineKind::Owner,
-        LineKind::Wait,
-    ];
-
-    let crash_us = account
-        .steps()
-        .find(|step| step.is_crash)
-        .map(|step| step.at_us);
-    let mut elections = account.elections().into_iter();
-    let loss_us = elections
-        .find(|election| election.lost_history.is_some())
-        .map(|election| election.at_us);
-    let first_from = |at_us| lines.iter().position(|line| line.at_us() >= at_us);
-
-    let mut chosen =
-        BTreeSet::from_iter(lines.len().saturating_sub(EXCERPT_EDGE_LINES)..lines.len());
-    let worst = kinds.map(longest).into_iter();
-    for index in worst
-        .chain([crash_us, loss_us].map(|us| first_from(us?)))
-        .flatten()
-    {
-        chosen.insert(index);
-        chosen.extend(step_before(&lines, lines[index].during_us.start));
-    }
-    excerpt(&lines, &chosen, style)
 }
 
 /// Returns the index of the last step up to a time.
@@ -173,8 +113,8 @@ fn excerpt(lines: &[TimelineLine], chosen: &BTreeSet<usize>, style: RowStyle) ->
     rows
 }
 
-/// Formats rows as lines. `fit` breaks a line, whose continuation has the given indentation.
-pub(crate) fn format_rows(rows: &[AccountRow], fit: impl Fn(&str, usize) -> String) -> Vec<String> {
+/// Formats rows as lines of a maximum width.
+pub(crate) fn format_rows(rows: &[AccountRow], line_width: usize) -> Vec<String> {
     let width = rows
         .iter()
         .map(|row| row.time.chars().count())
@@ -183,7 +123,11 @@ pub(crate) fn format_rows(rows: &[AccountRow], fit: impl Fn(&str, usize) -> Stri
     let mut lines = Vec::new();
     for row in rows {
         let line = format!("{:>width$}  {}", row.time, row.text);
-        lines.extend(fit(&line, width + 4).lines().map(str::to_owned));
+        lines.extend(
+            wrap(&line, line_width, width + 4)
+                .lines()
+                .map(str::to_owned),
+        );
     }
     lines
 }
@@ -208,21 +152,30 @@ pub(crate) fn print_settings(out: &Printer, account: &Account) {
     out.line(&out.wrap(&text, 2));
 }
 
-/// Prints the timeline of an account, or its worst moments if all would not fit a screen.
-pub(crate) fn print_timeline(out: &Printer, account: &Account, style: RowStyle) {
-    let fit = |text: &str, indent| out.wrap(text, indent);
-    let (intro, rows) = screen_rows(account, style, |rows| format_rows(rows, fit).len());
-    let intro = intro.or(style
-        .start_unix_ms
-        .map(|_| "times of day are in UTC".to_owned()));
-
-    let mut lines = Vec::from_iter(intro.map(|intro| fit(&intro, 0)));
-    lines.extend(format_rows(&rows, fit));
-    if !lines.is_empty() {
-        out.line(&format!("\n{}\n", lines.join("\n")));
+/// Returns the format of a table on the terminal.
+pub(crate) fn table_format(out: &Printer, style: RowStyle) -> TableFormat {
+    TableFormat {
+        width: out.width,
+        style,
+        paint: out.paint,
     }
-    for note in &account.notes {
-        out.line(&fit(&format!("note: {note}"), 6));
+}
+
+/// Returns the notes of an account, apart from those that its summary has.
+pub(crate) fn notes(account: &Account) -> impl Iterator<Item = &String> {
+    let is_in_summary =
+        |note: &String| !account.has_measured_clients() && account.unmeasured.contains(note);
+    account
+        .notes
+        .iter()
+        .filter(move |note| !is_in_summary(note))
+}
+
+/// Prints the notes of an account, and which clock its times are on.
+pub(crate) fn print_notes(out: &Printer, account: &Account, style: RowStyle) {
+    let clock = style.start_unix_ms.map(|_| "times of day are in UTC");
+    for note in notes(account).map(String::as_str).chain(clock) {
+        out.line(&out.wrap(&format!("note: {note}"), 6));
     }
 }
 
@@ -251,116 +204,8 @@ fn findings(account: &Account) -> Vec<String> {
     lines.filter(is_shown).map(|line| line.text).collect()
 }
 
-/// The part of its account with which the report of a failed run starts.
-#[derive(Debug)]
-pub(crate) struct FailureAccount {
-    /// When the run failed, and which faults were active.
-    pub(crate) intro: String,
-    /// The timeline around the failure.
-    pub(crate) rows: Vec<AccountRow>,
-    /// The settings that differ from the defaults.
-    pub(crate) settings: Option<String>,
-}
-
-impl FailureAccount {
-    /// Returns `None` if the run has not failed, or has no account.
-    pub(crate) fn of(run: &RunRecord) -> Option<Self> {
-        let account = run.account.as_ref().filter(|_| run.verdict.is_failure())?;
-        let style = RowStyle::default();
-
-        let (intro, rows) = match failure_period(run, account) {
-            Some(period) => (
-                describe_period(account, &period),
-                rows_around(account, &period),
-            ),
-            None => {
-                let intro = "the failure concerns the whole run; its worst moments and its end";
-                (intro.to_owned(), worst_rows(account, style))
-            }
-        };
-        Some(Self {
-            intro,
-            rows,
-            settings: account.describe_settings(),
-        })
-    }
-
-    /// Formats the account as lines. `fit` is that of [`format_rows`].
-    pub(crate) fn lines(&self, fit: impl Fn(&str, usize) -> String) -> Vec<String> {
-        let colon = if self.rows.is_empty() { "" } else { ":" };
-        let mut lines = vec![fit(&format!("{}{colon}", self.intro), 2)];
-        let rows = format_rows(&self.rows, &fit);
-        lines.extend(rows.iter().map(|line| format!("  {line}")));
-        lines.extend(self.settings.iter().map(|text| fit(text, 2)));
-        Vec::from_iter(
-            lines
-                .iter()
-                .flat_map(|text| text.lines())
-                .map(str::to_owned),
-        )
-    }
-
-    /// Formats the account for a terminal, with every line indented.
-    pub(crate) fn terminal_lines(&self, out: &Printer, indent: usize) -> Vec<String> {
-        let narrow = Printer {
-            width: out.width - indent - 2,
-            ..out.clone()
-        };
-        let lines = self.lines(|text, indent| narrow.wrap(text, indent));
-        Vec::from_iter(lines.iter().map(|line| format!("{:indent$}{line}", "")))
-    }
-}
-
-/// Returns the time within which a run has failed, if its evidence shows that.
-fn failure_period(run: &RunRecord, account: &Account) -> Option<Range<u64>> {
-    let end_us = account.end_us;
-    match run.verdict {
-        Verdict::Bug => {
-            let witness = witness::of_run(run, &LoadSeries::default());
-            let times_us = || witness.iter().filter_map(|entry| entry.from_us);
-            let first_us = times_us().min()?;
-
-            // The final state has no time, and a single operation may be a write that was lost later.
-            let is_timed = witness.iter().all(|entry| entry.from_us.is_some());
-            let last_us = times_us().max().filter(|_| is_timed && witness.len() > 1);
-            return Some(first_us..last_us.unwrap_or(end_us));
-        }
-        Verdict::Died => {
-            // A fault can excuse some of several exits.
-            let crashes = || account.steps().filter(|step| step.is_crash);
-            return Some(crashes().next()?.at_us..crashes().next_back()?.at_us);
-        }
-        _ => {}
-    }
-
-    let missed = run.expects.iter().find(|expect| !expect.ok)?;
-    match missed.find_period() {
-        Some(find) => find(account),
-        None if missed.what == "all serve" => account.convergence_period(),
-        None => run.program_failed_us().map(|us| us..us),
-    }
-}
-
-/// Says when a run has failed, and names every fault that was active.
-fn describe_period(account: &Account, period: &Range<u64>) -> String {
-    let time = match [period.start, period.end].map(format_offset) {
-        [from, to] if from == to => format!("at {from}"),
-        [from, to] => format!("between {from} and {to}"),
-    };
-
-    let mut faults = account.faults_within(period);
-    if faults.is_empty() {
-        return format!("failed {time}, without an active fault");
-    }
-    if faults.len() > NAMED_FAULTS_MAX {
-        let rest = faults.split_off(NAMED_FAULTS_MAX);
-        faults.push(format!("{} later ones", rest.len()));
-    }
-    format!("failed {time}; active faults: {}", faults.join("; "))
-}
-
 /// Returns the rows from the last step before a period up to the last line that began within it.
-fn rows_around(account: &Account, period: &Range<u64>) -> Vec<AccountRow> {
+pub(crate) fn rows_around(account: &Account, period: &Range<u64>) -> Vec<AccountRow> {
     let style = RowStyle::default();
     let lines = style.lines(account);
     let first = step_before(&lines, period.start).unwrap_or_default();
@@ -377,98 +222,23 @@ mod tests {
     use super::*;
     use crate::report::run::tests::partial_record;
 
-    /// Returns a run with one fault of 1 s every 10 s, each with an outage of up to 7 ms.
+    /// Returns a run with one fault every 10 s.
     fn run_with(count: u64, mut run: Value) -> RunRecord {
-        let incidents = (1..=count).map(|number| {
-            let at_us = number * 10_000_000;
-            let outage = json!({"from_us": at_us, "to_us": at_us + (1 + number % 7) * 1000});
-            let step = json!({"at_us": at_us, "what": format!("fault {number}"), "fault": "f",
-                "healed_us": at_us + 1_000_000, "outages": [outage], "is_crash": number == 3});
-            json!({"from_us": at_us, "to_us": at_us + 1_000_000, "steps": [step]})
+        let steps = (1..=count).map(|number| {
+            json!({"at_us": number * 10_000_000, "what": format!("fault {number}"), "fault": "f"})
         });
-        run["account"] = json!({"settings": ["forceSync=no"], "end_us": 100_000_000,
-            "incidents": Vec::from_iter(incidents),
-            "longest_write_pause_us": {"start": 20_000_100, "end": 20_900_000}});
+        run["account"] = json!({"incidents": [{"from_us": 0, "steps": Vec::from_iter(steps)}]});
         partial_record(run)
-    }
-
-    fn missed(what: &str) -> Value {
-        json!({"verdict": "missed", "expects": [{"what": what, "wanted": "", "got": "", "ok": false}]})
-    }
-
-    fn failure(run: &RunRecord) -> String {
-        let lines = FailureAccount::of(run).map(|failure| failure.lines(|text, _| text.to_owned()));
-        lines.unwrap_or_default().join("\n")
-    }
-
-    #[test]
-    fn failure_shows_its_timeline_its_faults_and_the_settings() {
-        let program = |ended_us: u64| {
-            let mut run = missed("your command");
-            run["programs"] = json!([{"step": "", "command": "", "end": "", "ok": false, "ms": 0,
-                "tail": [], "ended_us": ended_us}]);
-            run
-        };
-        let bug = |times_us: &[u64]| {
-            let op = |t_us| json!({"k": "op", "id": 1, "t0": t_us, "t1": t_us});
-            let witness = Vec::from_iter(times_us.iter().map(op));
-            json!({"verdict": "bug", "checks": [{"rule": "", "verdict": "fail", "witness": witness}]})
-        };
-
-        for (run, intro, faults) in [
-            (bug(&[35_000_000]), "faults: fault 4; fault 5:", "45"),
-            (bug(&[15_000_000, 25_000_000]), "faults: fault 2:", "2"),
-            (missed("no_writes_max"), "faults: fault 2:", "2"),
-            (missed("quorum_regained_within"), "faults: fault 5:", "5"),
-            (
-                json!({"verdict": "died"}),
-                "at 30.0 s; active faults: fault 3:",
-                "3",
-            ),
-            (program(41_000_000), "faults: fault 4:", ""),
-            (program(41_000_001), "without an active fault", ""),
-            (program(9_999_999), "without an active fault", ""),
-            (missed("ops_min"), "concerns the whole run", "2345"),
-        ] {
-            let text = failure(&run_with(5, run));
-            let shown = text.split("s  fault ").skip(1).map(|rest| &rest[..1]);
-            assert_eq!(String::from_iter(shown), faults, "{text}");
-            assert!(
-                text.contains(intro) && text.ends_with("settings: forceSync=no"),
-                "{text}"
-            );
-        }
-        assert_eq!(failure(&run_with(5, json!({"verdict": "pass"}))), "");
-    }
-
-    #[test]
-    fn failure_shows_the_wait_that_its_limit_has_read() {
-        let mut run = run_with(2, missed("quorum_regained_within"));
-        run.account.as_mut().unwrap().unexplained_pause_us = Some(20_000_000..20_720_000);
-        assert!(
-            failure(&run).contains("no write for 720 ms"),
-            "{}",
-            failure(&run)
-        );
     }
 
     #[test]
     fn long_period_is_shortened_and_says_by_how_much() {
-        for (count, rest) in [
-            (NAMED_FAULTS_MAX, ""),
-            (NAMED_FAULTS_MAX + 1, "; 1 later ones"),
-        ] {
+        let edges = 2 * EXCERPT_EDGE_LINES;
+        for (count, middle) in [(edges + 1, "fault 7"), (edges + 2, "2 more lines")] {
             let account = run_with(count as u64, json!({})).account.unwrap();
-            let period = 10_000_000..u64::MAX;
-            assert!(describe_period(&account, &period).ends_with(&format!("fault 12{rest}")));
-
-            let rows = rows_around(&account, &period);
-            let left_out = account.timeline().len() - 2 * EXCERPT_EDGE_LINES;
-            assert_eq!(rows.len(), 2 * EXCERPT_EDGE_LINES + 1);
-            assert_eq!(
-                rows[EXCERPT_EDGE_LINES].text,
-                format!("{left_out} more lines")
-            );
+            let rows = rows_around(&account, &(10_000_000..u64::MAX));
+            assert_eq!(rows.len(), edges + 1);
+            assert_eq!(rows[EXCERPT_EDGE_LINES].text, middle);
         }
     }
 
@@ -490,19 +260,6 @@ mod tests {
             findings(&serde_json::from_value(account).unwrap()),
             expected
         );
-    }
-
-    #[test]
-    fn timeline_is_reduced_to_its_worst_moments_only_if_it_exceeds_a_screen() {
-        let account = run_with(500, json!({})).account.unwrap();
-        let rows_if = |count| screen_rows(&account, RowStyle::default(), |_| count).1;
-        assert_eq!(rows_if(COMPLETE_ROWS_MAX).len(), account.timeline().len());
-
-        let rows = rows_if(COMPLETE_ROWS_MAX + 1);
-        let faults = rows
-            .iter()
-            .filter_map(|row| row.text.strip_prefix("fault "));
-        assert_eq!(Vec::from_iter(faults), ["2", "3", "496", "499", "500"]);
     }
 
     #[test]

@@ -6,6 +6,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 
 use serde_json::Value;
+use zklab_account::Account;
+use zklab_account::costs::table::CostTable;
 use zklab_base::clock::{now_us, to_unix_ms};
 use zklab_base::error::LabError;
 use zklab_ensemble::cluster::status::{NodeState, Status};
@@ -19,7 +21,7 @@ use crate::context::Context;
 use crate::lab::events;
 
 /// Returns what has happened in the lab so far, in the form of a run. The account is complete, even
-/// if only the last `events_max` events are fetched.
+/// if only `events_max` events are fetched: the last ones, or those around the costliest fault.
 pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, LabError> {
     let info: LabInfo = context
         .request_supervisor(&Request::Info)
@@ -30,12 +32,19 @@ pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, Lab
 
     let account = context.request_supervisor(&Request::Account { since_us: 0 })?;
     let mut events = events::fetch(context, &Request::LastEvents { count: events_max })?;
+    let first = events.first().filter(|first| first.seq > 1);
+    let missed_us = worst_row_us(&account).filter(|us| first.is_some_and(|first| *us < first.t_us));
+    if let Some(t_us) = missed_us {
+        let count = events_max;
+        events = events::fetch(context, &Request::EventsAround { t_us, count })?;
+    }
     events.sort_by_key(|event| event.t_us);
 
     let status: Status = context.request_supervisor(&Request::Status)?;
-    // These samples extend the timeline to the present.
+    // These samples extend the timeline to the present, if its events reach that far.
+    let last_us = missed_us.and(events.last()).map(|last| last.t_us);
     let samples = status.nodes.iter().map(|node| Sample {
-        t_us: status.up_ms * 1000,
+        t_us: last_us.unwrap_or(status.up_ms * 1000),
         node: node.id,
         state: String::new(),
         role: None,
@@ -48,7 +57,11 @@ pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, Lab
     Ok(RunData {
         events,
         samples: samples.collect(),
-        load: last_workload(&info).unwrap_or_default(),
+        load: missed_us
+            .is_none()
+            .then(|| last_workload(&info))
+            .flatten()
+            .unwrap_or_default(),
         run: RunRecord {
             name: format!("lab {}", status.lab),
             file: RunSource::RunningLab,
@@ -66,6 +79,12 @@ pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, Lab
         },
         ..RunData::default()
     })
+}
+
+/// Returns the time of the row that has done the most harm, if one has done any.
+fn worst_row_us(account: &Account) -> Option<u64> {
+    let table = CostTable::new(&account.costs, |_| true);
+    Some(table.entries[table.worst_index()?].worst_row().at_us)
 }
 
 /// Reads the history that `zklab load` writes by default, if it was recorded in this lab.

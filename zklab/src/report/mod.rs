@@ -4,6 +4,8 @@
 pub(crate) mod account;
 pub(crate) mod analysis;
 pub(crate) mod args;
+pub(crate) mod case_account;
+mod costs;
 mod live;
 pub(crate) mod run;
 pub(crate) mod takeover;
@@ -14,8 +16,10 @@ use std::path::{Path, PathBuf};
 use serde_json::json;
 use zklab_base::error::{ErrorContext as _, Exit, LabError};
 
-use self::account::{FailureAccount, RowStyle};
+use self::account::RowStyle;
+use self::analysis::rule_text;
 use self::args::ReportArgs;
+use self::case_account::{CaseAccount, traffic_warnings};
 use self::run::{
     CaseEntry, CaseListing, InconclusiveMapping, ListedCase, RunData, RunIndex, cause_of, compare,
     comparison, comparison_markdown, find, junit, markdown_of_cases, page, table, write_index_as,
@@ -106,15 +110,21 @@ fn report_running_lab(context: &Context, args: &ReportArgs) -> Result<Exit, LabE
         if !args.md {
             print_lab_account(out, run);
         }
-        out.line(&format!("timeline and elections → {file}"));
+        let more = if out.verbose || args.md {
+            ""
+        } else {
+            "; -v prints the timeline"
+        };
+        out.line(&format!("chart and elections → {file}{more}"));
     }
     Ok(Exit::Ok)
 }
 
 fn print_lab_account(out: &Printer, run: &RunRecord) {
-    let Some(account) = &run.account else {
+    let Some(case) = CaseAccount::of(run) else {
         return;
     };
+    let account = case.account;
     let count = run.nodes + run.observers;
     let uptime = format_uptime(run.ms as u64);
     let title = format!("{}: {count} × {}, up {uptime}", run.name, run.server);
@@ -127,10 +137,17 @@ fn print_lab_account(out: &Printer, run: &RunRecord) {
         account::print_settings(out, account);
     }
 
-    for line in [account.summary(), format!("now: {}", run.message)] {
+    for line in case.summary() {
         out.line(&out.wrap(&line, 2));
     }
-    account::print_timeline(out, account, RowStyle::of_terminal(out, run));
+
+    let style = RowStyle::of_terminal(out, run);
+    let table = case.table_lines(account::table_format(out, style));
+    if !table.is_empty() {
+        out.line(&format!("\n{}\n", table.join("\n")));
+    }
+    account::print_notes(out, account, style);
+    out.line(&out.wrap(&format!("now: {}", run.message), 2));
 }
 
 /// Writes the running lab's report, opened at the election of `epoch`.
@@ -149,6 +166,7 @@ pub(super) fn write_lab_page(
 fn entry(case: &ListedCase, data: RunData, report: Option<&Path>) -> CaseEntry {
     CaseEntry {
         cause: case.dir.as_ref().and_then(|_| cause_of(&data)),
+        warnings: traffic_warnings(&data.run, &data.dir),
         run: data.run,
         report: report.map(|name| name.display().to_string()),
         inconclusive_as: case.mapping,
@@ -243,7 +261,7 @@ fn write_pages(
         if let Some(name) = &name {
             write_page(context, &data, name)?;
             if kept_count == 1 {
-                print_run_account(&context.out, &data.run);
+                print_run_account(&context.out, &data);
             }
         }
         cases.push(entry(case, data, name.as_deref()));
@@ -288,8 +306,8 @@ fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), La
         _ => paint.yellow(title),
     };
     let why = match run.verdict {
-        Verdict::Pass => String::new(),
-        _ => format!(": {}", run.message),
+        Verdict::Pass => run::describe_write_pause(run),
+        _ => format!(": {}", rule_text::message_with_commands(run)),
     };
     let line = format!("{title}  {}/{}{why}  → {name}", run.name, run.seed);
     context.out.sentence(&line, 2);
@@ -302,20 +320,20 @@ fn write_page(context: &Context, folder: &RunData, name: &Path) -> Result<(), La
     Ok(())
 }
 
-fn print_run_account(out: &Printer, run: &RunRecord) {
-    let Some(account) = &run.account else {
-        return;
-    };
-    match FailureAccount::of(run) {
-        Some(failure) => out.line(&format!("{}\n", failure.terminal_lines(out, 0).join("\n"))),
-        None => account::print_settings(out, account),
+fn print_run_account(out: &Printer, data: &RunData) {
+    let run = &data.run;
+    for line in run::failed_program_lines(run, &traffic_warnings(run, &data.dir)) {
+        out.line(&line);
     }
 
-    out.line(&out.wrap(&account.summary(), 2));
-    if let Some(recovery) = &run.recovery {
-        out.line(&out.wrap(&recovery.describe_convergence(), 2));
+    let Some(case) = CaseAccount::of(run) else {
+        return;
+    };
+    if !run.verdict.is_failure() {
+        account::print_settings(out, case.account);
     }
-    account::print_timeline(out, account, RowStyle::of_terminal(out, run));
+    out.line(&case.terminal_lines(out, 0, true).join("\n"));
+    account::print_notes(out, case.account, RowStyle::of_terminal(out, run));
 }
 
 fn compare_runs(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {

@@ -18,6 +18,7 @@ use super::{ResultLog, RunOptions, output, target_lab};
 use crate::context::{Context, interrupt};
 use crate::output::Printer;
 use crate::output::progress::Progress;
+use crate::report::case_account::traffic_warnings;
 use crate::report::run as page;
 use crate::report::run::{CaseEntry, InconclusiveMapping};
 
@@ -31,6 +32,8 @@ struct ResultRecorder<'a> {
     log: &'a mut ResultLog,
     progress: Progress,
     steps: StepLog,
+    /// Whether the command has only one case, whose result then has its table even if it passes.
+    is_only_case: bool,
     /// The last advice for a skipped case, which the next ones do not repeat.
     shown_hint: Option<String>,
 }
@@ -56,6 +59,7 @@ pub(crate) fn run_queue(
         progress: Progress::bar(out, queue.remaining()),
         // A round of `zklab chaos` has hundreds of steps.
         steps: StepLog::new(out.logs_steps && options.round.is_none(), options.jobs == 1),
+        is_only_case: queue.remaining() == 1 && options.round.is_none(),
         shown_hint: None,
     };
     let (work, events) = SharedQueue::start_workers(queue, options)?;
@@ -78,10 +82,12 @@ pub(crate) fn run_queue(
                 recorder.log.set_unfinished(pending);
             }
             Ok(WorkerEvent::Retrying { spoiled, pending }) => {
+                recorder.steps.flush(&spoiled, out, &recorder.progress);
                 recorder.log.set_unfinished(pending);
                 (recorder.progress).suspend_while(|| output::retry(out, &spoiled));
             }
             Ok(WorkerEvent::Finished(queued, record)) => {
+                recorder.steps.flush(&record, out, &recorder.progress);
                 recorder.steps.remove(&record);
                 target_lab::delete_workload_znodes(&queued.case);
                 lock(&work.running).remove(&queued.case.folder);
@@ -141,7 +147,12 @@ impl ResultRecorder<'_> {
         // A result that the terminal has shown is also in the files.
         self.log.save_if_due();
         self.progress.suspend_while(|| {
-            output::analyzed_case(out, &record, &analysis, accepted.as_deref());
+            output::analyzed_case(
+                out,
+                &record,
+                (&analysis, accepted.as_deref()),
+                self.is_only_case,
+            );
             if is_kept {
                 output::private_files(out, &case.folder);
             }
@@ -219,6 +230,7 @@ pub(super) fn report_entry(
         run: saved.map_or_else(|| record.clone(), |saved| saved.record),
         report,
         cause: failed_dir.and_then(page::read_root_cause),
+        warnings: failed_dir.map_or_else(Vec::new, |dir| traffic_warnings(record, dir)),
         inconclusive_as: InconclusiveMapping::from_option(
             options.inconclusive_as.map(InconclusiveAs::name),
         ),

@@ -1,6 +1,6 @@
 //! Shows what the running cases are doing.
 //!
-//! With one case at a time, each step gets a line on stderr. With several, their lines would mix, so
+//! With one case at a time, each fault, heal and election gets a line on stderr. With several, their lines would mix, so
 //! the progress bar has each case's current step. A log without that bar never stays silent for long.
 
 use std::time::{Duration, Instant};
@@ -51,6 +51,21 @@ impl StepLog {
         });
     }
 
+    /// Prints the last lines of a case, which its result follows.
+    pub(super) fn flush(&self, finished: &RunRecord, out: &Printer, bar: &Progress) {
+        let case = (self.cases.iter()).find(|case| case.folder == finished.folder);
+        let shown = case.filter(|_| self.shows_steps());
+        print(
+            &shown.map_or_else(Vec::new, |case| case.progress.take_lines(true)),
+            out,
+            bar,
+        );
+    }
+
+    fn shows_steps(&self) -> bool {
+        self.has_lines && self.is_sequential
+    }
+
     pub(super) fn remove(&mut self, finished: &RunRecord) {
         self.cases.retain(|case| case.folder != finished.folder);
         self.last_output = Instant::now();
@@ -62,10 +77,7 @@ impl StepLog {
 
     /// Prints what has happened since the last call, and updates the progress bar.
     pub(super) fn show(&mut self, out: &Printer, bar: &Progress) {
-        let lines = self.take_due_lines(Instant::now(), out.progress);
-        if !lines.is_empty() {
-            bar.suspend_while(|| out.stderr_line(&lines.join("\n")));
-        }
+        print(&self.take_due_lines(Instant::now(), out.progress), out, bar);
 
         let mut message = self.totals.clone();
         for case in &self.cases {
@@ -87,9 +99,8 @@ impl StepLog {
             self.cases.len()
         };
         for case in self.cases.iter().take(shown_count) {
-            let steps = case.progress.take_lines();
-            if self.is_sequential {
-                lines.extend(steps);
+            if self.shows_steps() {
+                lines.extend(case.progress.take_lines(false));
             }
 
             let Some((activity, since)) = case.progress.current() else {
@@ -111,5 +122,11 @@ impl StepLog {
             self.last_output = now;
         }
         lines
+    }
+}
+
+fn print(lines: &[String], out: &Printer, bar: &Progress) {
+    if !lines.is_empty() {
+        bar.suspend_while(|| out.stderr_line(&lines.join("\n")));
     }
 }

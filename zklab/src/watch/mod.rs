@@ -13,6 +13,7 @@ mod model;
 mod tests;
 
 use std::io::{self, IsTerminal};
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
@@ -54,9 +55,13 @@ pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, LabErr
     let info: LabInfo = context.request_supervisor(&Request::Info)?;
     // The terminal library retries forever when it reads from a closed terminal.
     hangup::exit_when_terminal_closes()?;
+    let last_seq = context.request_supervisor(&Request::LastEvents { count: 0 })?;
     let (sender, updates) = channel();
     feed::start(&context.lab, &info, !args.no_probe, &sender)?;
     let mut screen = ViewModel::new(&info);
+    if let ControlFlow::Break(failure) = catch_up(&mut screen, &updates, last_seq) {
+        return failure.map_or(Ok(Exit::Ok), Err);
+    }
 
     let mut terminal = ratatui::try_init().doing(|| "cannot initialize the terminal".to_owned())?;
     let ended = run_ui(&mut terminal, context, &mut screen, &updates, &sender);
@@ -71,6 +76,34 @@ pub(super) fn run(context: &mut Context, args: WatchArgs) -> Result<Exit, LabErr
         context.out.line(line);
     }
     Ok(Exit::Ok)
+}
+
+/// Applies the lab's past events and its status, so that the first frame shows the present. Breaks if
+/// the view has to end before that.
+fn catch_up(
+    screen: &mut ViewModel,
+    updates: &Receiver<Update>,
+    last_seq: u64,
+) -> ControlFlow<Option<LabError>> {
+    let mut seq = 0;
+    let mut status = None;
+    while seq < last_seq || status.is_none() {
+        match updates.recv().expect("the caller holds a sender") {
+            Update::Ended(failure) => return ControlFlow::Break(failure),
+            Update::Event(event) => {
+                seq = event.seq;
+                screen.apply(now_us(), Update::Event(event));
+            }
+            update @ Update::Status(_) => status = Some((now_us(), update)),
+            update => screen.apply(now_us(), update),
+        }
+    }
+
+    // The past events would overwrite the status with their older zxids.
+    if let Some((received_us, update)) = status {
+        screen.apply(received_us, update);
+    }
+    ControlFlow::Continue(())
 }
 
 /// Runs the UI loop until the user quits or the lab stops. Returns the lines to print afterwards.

@@ -73,7 +73,9 @@ fn sample_model() -> ViewModel {
         "outages": [{"from_us": 4_500_000, "to_us": 4_528_000}],
         "elections": [{"at_us": 4_528_000, "epoch": 2, "leader": "n4"}]}]);
     let account = json!({"incidents": [{"from_us": 4_500_000, "steps": steps}],
-        "waits": [{"node": "n5", "from_us": 4_500_000, "to_us": 4_700_000}]});
+        "costs": [{"at_us": 0, "faults": [], "elections": [], "is_quorum_missing": false,
+            "waits": [{"node": "n5", "from_us": 4_500_000, "to_us": 4_700_000, "is_pending": false}],
+            "lost_sessions": {}, "remarks": []}]});
     screen.apply(
         START_US,
         Update::Account(serde_json::from_value(account).unwrap()),
@@ -433,5 +435,29 @@ fn every_active_fault_is_listed_or_counted() {
                 "{text}"
             );
         }
+    }
+}
+
+#[test]
+fn first_frame_waits_for_the_past_events_and_the_status() {
+    let event = |seq: u64| {
+        let event = json!({"v": 1, "seq": seq, "t_us": seq, "lab": "demo", "node": "n1", "src": "proc",
+            "kind": "node.spawned", "pid": 1});
+        Update::Event(serde_json::from_value(event).unwrap())
+    };
+    for (has_status, last_seq, is_ready) in [(true, 2, true), (true, 3, false), (false, 2, false)] {
+        let mut screen = ViewModel::new(&info());
+        let (sender, updates) = std::sync::mpsc::channel();
+        if let Some(status) = sample_model().status.filter(|_| has_status) {
+            sender.send(Update::Status(Box::new(status))).unwrap();
+        }
+        for update in [event(1), event(2), Update::Ended(None)] {
+            sender.send(update).unwrap();
+        }
+
+        assert_eq!(
+            super::catch_up(&mut screen, &updates, last_seq).is_continue(),
+            is_ready
+        );
     }
 }

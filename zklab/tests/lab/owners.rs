@@ -160,11 +160,7 @@ fn failed_test_names_the_active_faults_and_the_applications_output() {
     let zklab = env!("CARGO_BIN_EXE_zklab");
     let script = format!("until {zklab} status | grep -q paused; do sleep 0.1; done; exit 1");
     let text = expect_exit(7, "test", &test(&LabFixture::new(), scenario, "", &script));
-    for part in [
-        "active at the failure: p1 pause ",
-        "last output of ",
-        "Created /latch/n-",
-    ] {
+    for part in [" s  pause ", "last output of ", "Created /latch/n-"] {
         assert!(text.contains(part), "{text}");
     }
 }

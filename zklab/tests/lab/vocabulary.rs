@@ -95,7 +95,7 @@ fn saved_scenario_repeats_a_failover_by_name_and_fails_without_it() {
         "{text}"
     );
     let output = lab.expect(0, &format!("run {dir}/a.toml --runs {dir}/runs"));
-    assert!(output.contains("(won by"), "{output}");
+    assert!(output.contains(", epoch 1 → "), "{output}");
 
     // Without the wait for the epoch, the run fails at once. The name is optional.
     let lines = text

@@ -38,7 +38,10 @@ fn every_report_has_every_case_with_its_elections_and_network() {
     let (junit, html) = (lab.read("j.xml"), lab.read("html/kill-000001.html"));
     for report in [&text, &summary, &junit, &html] {
         let converged = "ms after the last heal, same data on 3 servers";
-        assert_has_all(report, &["(won by n", " → ", converged, "loopback"]);
+        assert_has_all(
+            report,
+            &["1 election", "epoch 1 → 2", converged, "loopback"],
+        );
     }
     let totals = "1 passed, 0 failed, 1 skipped, 1 inconclusive";
     assert_has_all(&text, &[totals, "SKIP cut/", "INCONCLUSIVE idle/"]);
@@ -173,11 +176,14 @@ fn running_lab_has_a_report() {
     assert_has_all(
         &text,
         &[
-            "leads epoch 4",
-            " without a quorum",
-            "caught up in ",
-            ", not healed",
+            "| kill leader, 3 times: median | 1 → 4, n",
+            ", not healed |",
         ],
+    );
+    let text = lab.run_line("report --md -v").1;
+    assert_has_all(
+        &text,
+        &["leads epoch 4", " without a quorum", "caught up in "],
     );
     lab.expect(2, "report --junit j.xml");
 }
@@ -194,4 +200,67 @@ fn waits_for_a_cpu_are_recorded_before_the_first_step() {
     let facts: serde_json::Value = lab.read("runs/last/facts.json").parse().unwrap();
     let first_us = facts["host"]["cpu_waits_us"][0][0].as_u64().unwrap();
     assert!(first_us < facts["begin_us"].as_u64().unwrap());
+}
+
+#[test]
+fn running_log_has_the_timeline_and_only_a_single_case_has_its_table() {
+    let lab = LabFixture::new();
+    let steps = "[{ do = 'pause leader for 2s wait' }, { exec = 'true' }]";
+    lab.file(
+        "one.toml",
+        &format!("lab = {{ nodes = 3 }}\nstep = {steps}\n"),
+    );
+
+    let result = lab.run_line("run one.toml --net proxy");
+    assert_not_failed(&result);
+    let all = &result.1;
+    assert_has_all(
+        all,
+        &[
+            "leads epoch 2",
+            "healed: pause leader",
+            "exec true",
+            "CLIENT WAIT",
+        ],
+    );
+    assert!(!all.contains("kill all"), "the teardown is no fault: {all}");
+
+    let result = lab.run_line("run one.toml --net proxy --count 2 --jobs 2");
+    assert_not_failed(&result);
+    assert!(
+        result.1.contains("clients waited") && !result.1.contains("CLIENT WAIT"),
+        "{}",
+        result.1
+    );
+}
+
+#[test]
+fn every_format_starts_with_the_output_of_a_failed_check() {
+    let lab = LabFixture::new();
+    lab.file(
+        "check.sh",
+        "echo \"$((50 + 3)) jobs ran twice\" >&2; exit 1\n",
+    );
+    let steps = "[{ do = 'kill leader' }, { id = 'check', exec = 'sh check.sh' }]";
+    lab.file(
+        "jobs.toml",
+        &format!("lab = {{ nodes = 3 }}\nstep = {steps}\n"),
+    );
+
+    let (code, text) = lab.run_line("run jobs.toml --net loopback --junit j.xml");
+    assert!(code == 7 && !text.contains("not checked"), "{text}");
+    let html = lab.read("runs/last/report.html");
+    let first_card = html.split("</section>").next().unwrap().to_owned();
+    let terminal = lab.run_line("report runs/last").1;
+    let markdown = lab.run_line("report runs/last --md").1;
+    for report in [text, first_card, lab.read("j.xml"), terminal, markdown] {
+        let (before, after) = report.split_once("53 jobs ran twice").expect(&report);
+        assert!(
+            before.contains("sh check.sh") && after.contains("no quorum"),
+            "{report}"
+        );
+    }
+
+    let verbose = lab.run_line("check runs/last --verdict -v").1;
+    assert_has_all(&verbose, &["not checked: your commands"]);
 }

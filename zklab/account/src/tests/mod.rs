@@ -1,5 +1,6 @@
 //! Tests of the account on constructed events. `scripts/checks/accounts` tests it on real labs.
 
+mod costs;
 mod joins;
 mod outages;
 mod sources;
@@ -118,6 +119,11 @@ impl RecordedLab {
         self.add(ms, node, "probe", kind, json!({"zxid": zxid}));
     }
 
+    fn wait(&mut self, client: &str, node: u8, during_ms: Range<u64>) {
+        let wait = json!({"took_us": length_us(&during_ms) * 1000, "client": client});
+        self.add(during_ms.end, node, "client", "client.wait", wait);
+    }
+
     fn write_pause(&mut self, end_ms: u64, length_ms: u64) {
         let pause = json!({"took_us": length_ms * 1000});
         self.add(end_ms, 0, "client", "client.write_pause", pause);
@@ -161,7 +167,7 @@ fn failover_is_one_incident_until_the_old_leader_has_caught_up() {
     let expected = [
         "kill n3",
         "n2 leads epoch 2, after 116 ms without a quorum",
-        "n1 caught up 1 ms after the quorum's return; the means were not observed",
+        "n1 caught up 1 ms after the quorum's return; its synchronization was not observed",
         "start n3",
         "n3 caught up in 500 ms: DIFF, 265 transactions",
     ];
@@ -169,7 +175,10 @@ fn failover_is_one_incident_until_the_old_leader_has_caught_up() {
     let account = lab.account();
     assert_eq!(account.incidents.len(), 1);
     assert_eq!(account.incidents[0].to_us, Some(5_500_000));
-    assert_eq!(account.summary(), "1 election; no quorum for 116 ms");
+    assert_eq!(
+        account.summary()[0],
+        "1 election, epoch 1 → 2; no quorum for 116 ms"
+    );
 }
 
 #[test]
@@ -388,11 +397,7 @@ fn period_leaves_out_what_ended_before_it() {
 
     let account = AccountBuilder::from_events(&lab.events).account(2_500_000..9_000_000);
     assert_eq!(account.incidents.len(), 2);
-    assert!(
-        account
-            .summary()
-            .starts_with("2 elections; no quorum 2 times")
-    );
+    assert!(account.summary()[0].starts_with("2 elections, epoch 3 → 5; no quorum 2 times"));
 }
 
 #[test]

@@ -158,7 +158,7 @@ impl CatchUp {
         let (to, received) = (self.to_zxid, format_txns(self.received));
         let discarded = format_txns(self.discarded);
         match (self.mode, self.received, self.discarded) {
-            (SyncMode::Diff, Some(0), _) => "DIFF: lacked nothing".to_owned(),
+            (SyncMode::Diff, Some(0), _) => "DIFF: no transaction was missing".to_owned(),
             (SyncMode::Diff, ..) => format!("DIFF: received {received}"),
             (SyncMode::Trunc, Some(0), _) => format!("TRUNC: discarded {discarded} after {to}"),
             (SyncMode::Trunc, ..) => {

@@ -22,7 +22,7 @@ use self::election::ElectionRecord;
 pub use self::fault_kind::FaultKind;
 use self::fault_outcome::FaultOutcome;
 use self::owner::OwnerChange;
-pub use self::wait::{ClientWait, LostSession, WORKLOAD_CLIENT};
+pub use self::wait::{ClientWait, LostSession, NOTABLE_WAIT_US, WORKLOAD_CLIENT};
 use crate::id::{NodeId, VotingRole};
 
 /// Origin of an event.

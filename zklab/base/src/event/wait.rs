@@ -7,6 +7,8 @@ use crate::id::NodeId;
 
 /// Name of the lab's own clients.
 pub const WORKLOAD_CLIENT: &str = "workload";
+/// Length from which a wait is reported, in microseconds. Shorter ones are ordinary latency.
+pub const NOTABLE_WAIT_US: u64 = 50_000;
 
 /// Time from a request until its response, or from a lost connection until the client has a session
 /// again.

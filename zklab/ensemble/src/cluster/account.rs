@@ -116,9 +116,9 @@ impl Ensemble {
         let mut live = self.live_account();
         let open_pause = live.open_pause_us.clone();
         live.builder.set_open_write_pause(open_pause);
+        live.builder.set_pending_waits(pending_waits);
 
         let mut account = live.builder.account(period);
-        account.pending_waits = pending_waits;
         account.set_init_limits(|node, t_us| {
             ServerStart::init_limit_us(&starts, node, self.start_us + t_us)
         });

@@ -86,6 +86,16 @@ impl EventLog {
         events.range(first..).cloned().collect()
     }
 
+    /// Returns at most `count` consecutive events, half of them before a time on the event timeline.
+    #[must_use]
+    pub fn around(&self, t_us: u64, count: u64) -> Vec<LabEvent> {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let events = self.lock();
+        let middle = events.iter().take_while(|event| event.t_us < t_us).count();
+        let window = events.range(middle.saturating_sub(count / 2)..).take(count);
+        window.cloned().collect()
+    }
+
     fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<LabEvent>> {
         self.events
             .lock()
@@ -112,5 +122,13 @@ mod tests {
         assert_eq!(seqs, [(2, 2), (3, 3)]);
         assert_eq!(event_log.last_seq(), 3);
         assert!(event_log.after(3).is_empty());
+
+        for (t_us, expected) in [(1, [1, 2]), (2, [1, 2]), (3, [2, 3])] {
+            let window = event_log.around(t_us, 2);
+            assert_eq!(
+                Vec::from_iter(window.iter().map(|event| event.seq)),
+                expected
+            );
+        }
     }
 }

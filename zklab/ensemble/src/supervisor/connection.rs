@@ -8,6 +8,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot};
 use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::event::LabEvent;
 
 use super::protocol::{Frame, ProgressMessage, Request};
 use crate::cluster::Ensemble;
@@ -160,6 +161,17 @@ impl CommandConnection {
                 () = self.wait_for_disconnect() => return,
             }
         }
+    }
+
+    /// Sends these events, and then their number as the final response.
+    pub(super) async fn send_events(self, events: Vec<LabEvent>) {
+        let count = events.len();
+        for event in events {
+            if self.write_queue.send(Frame::Event(event).into()).is_err() {
+                return;
+            }
+        }
+        self.send_final_response(Ok(count)).await;
     }
 }
 

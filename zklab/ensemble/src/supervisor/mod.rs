@@ -54,6 +54,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use zkd_proto::log;
+use zklab_account::Account;
 use zklab_base::clock::now_us;
 use zklab_base::error::{ErrorContext, Exit, LabError};
 use zklab_base::event::{EventSource, LabEventKind};
@@ -65,6 +66,7 @@ use self::lab::{DataRemoval, Lab};
 use self::lab_dir::{CleanupList, LabDir, RuntimeDir};
 use self::owner::OwnerProcess;
 use self::packet_events::PacketObserverState;
+use self::packet_events::stream_matching_messages;
 use self::protocol::{Request, UpReport, UpRequest};
 use crate::cluster::status_probe::probe_all_nodes;
 use crate::cluster::{Ensemble, catch_up};
@@ -259,9 +261,8 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             connection.send_final_response(refusal).await;
         }
         Request::Status => {
-            connection
-                .send_final_response(Ok(probe_all_nodes(ensemble).await))
-                .await
+            let status = probe_all_nodes(ensemble).await;
+            connection.send_final_response(Ok(status)).await;
         }
         Request::Info => connection.send_final_response(Ok(lab.info())).await,
         Request::LastLoading => {
@@ -292,17 +293,14 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             connection.send_final_response(has_restarted).await;
         }
         Request::Fault(request) => faults::handle(&lab, request, connection).await,
-        Request::Watch(request) => {
-            packet_events::stream_matching_messages(&lab, request, connection).await
-        }
+        Request::Watch(request) => stream_matching_messages(&lab, request, connection).await,
         Request::Facts { origin_us } => {
             let facts = lab_facts::LabFacts::since(&lab, origin_us);
             connection.send_final_response(Ok(facts)).await;
         }
         Request::Flow(request) => {
-            connection
-                .send_final_response(Ok(packet_events::trace_writes(&lab, &request).await))
-                .await
+            let trace = packet_events::trace_writes(&lab, &request).await;
+            connection.send_final_response(Ok(trace)).await;
         }
         Request::EndpointAccess { node } => {
             let access = lifecycle::endpoint_access(ensemble, &node, connection.peer_pid());
@@ -326,15 +324,12 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             let skipped = ensemble.event_log.last_seq().saturating_sub(count);
             connection.stream_events(ensemble, skipped, false).await;
         }
+        Request::EventsAround { t_us, count } => {
+            let events = ensemble.event_log.around(t_us, count);
+            connection.send_events(events).await;
+        }
         Request::Account { since_us } => {
-            let mut account = ensemble.account_since(since_us).await;
-            let events = ensemble
-                .live_account()
-                .builder
-                .application_events()
-                .to_vec();
-            let from_us = ensemble.event_log.since_start(since_us);
-            add_owner_gaps(&mut account, &events, from_us);
+            let account = account_with_owners(ensemble, since_us).await;
             connection.send_final_response(Ok(account)).await;
         }
         Request::CatchUp { nodes, timeout_ms } => {
@@ -351,12 +346,35 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             is_named_by_user,
         } => {
             let removal = DataRemoval::requested(keep_data, is_named_by_user);
-            let report = lab.down(removal).await;
-            connection.send_final_response(report).await;
-            // Ignore the error: the process is already exiting.
-            let _ = lab.shutdown.send(()).await;
+            shut_down(&lab, removal, connection).await;
         }
     }
+}
+
+/// Returns the account from a time on the system clock, with the takeovers between applications.
+async fn account_with_owners(ensemble: &Ensemble, since_us: u64) -> Account {
+    let mut account = ensemble.account_since(since_us).await;
+    let events = ensemble
+        .live_account()
+        .builder
+        .application_events()
+        .to_vec();
+
+    add_owner_gaps(
+        &mut account,
+        &events,
+        ensemble.event_log.since_start(since_us),
+    );
+    account
+}
+
+/// Stops the lab, sends the result, and ends this process.
+async fn shut_down(lab: &Arc<Lab>, removal: DataRemoval, connection: CommandConnection) {
+    let report = lab.down(removal).await;
+    connection.send_final_response(report).await;
+
+    // Ignore the error: the process is already exiting.
+    let _ = lab.shutdown.send(()).await;
 }
 
 impl Lab {

@@ -14,6 +14,9 @@ pub struct Omission {
     is_partial: bool,
     /// Whether the case cannot pass without the check.
     pub is_required: bool,
+    /// Whether the check never applies to a run with the user's programs. Only `-v` names such checks.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_due_to_programs: bool,
 }
 
 impl Omission {
@@ -25,6 +28,7 @@ impl Omission {
             advice: advice.to_owned(),
             is_partial: false,
             is_required: false,
+            is_due_to_programs: false,
         }
     }
 
@@ -32,6 +36,14 @@ impl Omission {
     pub(crate) fn required(reason: impl Into<String>, advice: &str) -> Self {
         Self {
             is_required: true,
+            ..Self::inapplicable(reason, advice)
+        }
+    }
+
+    /// Creates the omission of a check that never applies to a run with the user's programs.
+    pub(crate) fn due_to_programs(reason: &str, advice: &str) -> Self {
+        Self {
+            is_due_to_programs: true,
             ..Self::inapplicable(reason, advice)
         }
     }
@@ -68,9 +80,12 @@ impl Omission {
         groups.into_iter().map(describe).collect()
     }
 
-    /// Describes the omissions that a verdict's `message` does not have, if there are any.
-    pub fn describe_beyond(omissions: &[Self], message: &str) -> Option<String> {
-        let mut clauses = Self::describe_all(omissions);
+    /// Describes the omissions that a verdict's `message` does not have, if there are any. Those that
+    /// are due to the user's programs count only if `is_verbose`.
+    pub fn describe_beyond(omissions: &[Self], message: &str, is_verbose: bool) -> Option<String> {
+        let shown =
+            (omissions.iter()).filter(|omission| is_verbose || !omission.is_due_to_programs);
+        let mut clauses = Self::describe_all(shown);
         clauses.retain(|clause| !message.contains(clause));
         (!clauses.is_empty()).then(|| clauses.join("; "))
     }

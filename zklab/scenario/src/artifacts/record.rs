@@ -9,6 +9,7 @@ use zklab_account::Account;
 use zklab_base::error::Exit;
 use zklab_base::event::{HexZxid, Role};
 use zklab_base::id::NodeId;
+use zklab_check::Rule;
 use zklab_ensemble::supervisor::protocol::HexSeed;
 
 use super::applications::ApplicationRecord;
@@ -17,7 +18,7 @@ use super::omission::Omission;
 use super::recovery::Recovery;
 use super::source::RunSource;
 use crate::spec::action::WrittenAction;
-use crate::spec::expect::ExpectationResult;
+use crate::spec::expect::{APPLICATION_PREFIX, ExpectationResult};
 use crate::spec::{checks, matrix};
 
 /// Result of a case.
@@ -261,6 +262,18 @@ pub struct ProgramResult {
     pub tail: Vec<String>,
 }
 
+impl ProgramResult {
+    /// Returns the result of expecting the program to succeed.
+    pub fn expectation(&self) -> ExpectationResult {
+        let name = match self.step.as_str() {
+            "" => None,
+            app if app.starts_with(APPLICATION_PREFIX) => Some(app.to_owned()),
+            step => Some(format!("step {step}")),
+        };
+        ExpectationResult::for_program(name, self.end.clone(), self.ok)
+    }
+}
+
 /// Result of a case, as saved in `run.json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunRecord {
@@ -440,12 +453,40 @@ impl RunRecord {
         self.programs.iter().filter(|program| !program.ok)
     }
 
-    /// Returns when the first of the user's programs failed, in microseconds since the lab started.
-    pub fn program_failed_us(&self) -> Option<u64> {
-        let ends_us = self
-            .failed_programs()
-            .filter_map(|program| program.ended_us);
-        Some(ends_us.min()?.saturating_sub(self.lab_start_us))
+    /// Returns the missed expectations, apart from those of [`Self::failed_programs`].
+    pub fn missed_limits(&self) -> impl Iterator<Item = &ExpectationResult> {
+        let missed = self.expects.iter().filter(|result| !result.ok);
+        missed.filter(|result| {
+            !self
+                .failed_programs()
+                .any(|program| program.expectation().what == result.what)
+        })
+    }
+
+    /// Describes what the checks of the workload's history have confirmed, unless there is a violation.
+    pub fn describe_history(&self) -> Option<String> {
+        let result_of = |rule: &str| self.checks.iter().find(|check| check.rule == rule);
+        let has_held = |rule: &str| {
+            let is_omitted = self.omissions.iter().any(|omission| omission.check == rule);
+            !is_omitted && result_of(rule).is_some_and(|check| check.status == CheckStatus::Pass)
+        };
+        let has_no_case =
+            |rule: &str| result_of(rule).is_some_and(|check| check.message == NO_CASES);
+
+        let rules = Rule::ALL.map(Rule::name);
+        if self.verdict == Verdict::Bug || !rules.iter().any(|rule| has_held(rule)) {
+            return None;
+        }
+
+        let count = self.load.ops;
+        let mut text = match rules.iter().all(|rule| has_held(rule) || has_no_case(rule)) {
+            true => format!("{count} requests are consistent"),
+            false => format!("{count} requests passed the checks that ran"),
+        };
+        if has_held("acked-writes") {
+            text += ", and no acknowledged write was lost";
+        }
+        Some(text)
     }
 
     /// Returns the failed checks: the worst harm first, and among equals the rule that the verdict

@@ -1,7 +1,5 @@
 //! The elections and epochs of a run, and the convergence of its servers.
 
-use std::fmt;
-
 use serde::{Deserialize, Serialize};
 use zklab_account::{Account, join_names};
 use zklab_base::clock::ms;
@@ -26,6 +24,9 @@ pub struct Recovery {
     had_no_heal: bool,
     /// Number of data trees that were compared at the end, if they were equal.
     equal_trees: Option<usize>,
+    /// The summary's line on the clients, for a list of cases, which keeps no account.
+    #[serde(default)]
+    pub clients: Option<String>,
     /// The kinds of recovery that the run reached.
     #[serde(default)]
     pub reached: RecoveryCoverage,
@@ -63,6 +64,7 @@ impl Recovery {
             converged_ms: converged_us.filter(|_| converged == Some(true)).map(ms),
             had_no_heal: account.healed_us.is_none(),
             equal_trees,
+            clients: Some(account.describe_clients()),
             reached,
         }
     }
@@ -104,17 +106,6 @@ impl Recovery {
             Some(count @ 2..) => format!("{text}, same data on {count} servers"),
             _ => text,
         }
-    }
-}
-
-impl fmt::Display for Recovery {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}; {}",
-            self.describe_elections(),
-            self.describe_convergence()
-        )
     }
 }
 
@@ -177,7 +168,12 @@ mod tests {
             let mut account = AccountBuilder::from_events(&events).account(10_000..99_000);
             account.convergence_us = account.caught_up_us.map(|us| us - 50_000);
             let reached = RecoveryCoverage::default();
-            Recovery::new(&account, Some(converged), trees, reached).to_string()
+            let recovery = Recovery::new(&account, Some(converged), trees, reached);
+            [
+                recovery.describe_elections(),
+                recovery.describe_convergence(),
+            ]
+            .join("; ")
         };
 
         assert_eq!(

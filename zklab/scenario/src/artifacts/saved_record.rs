@@ -60,7 +60,7 @@ impl SavedRecord {
     #[must_use]
     pub fn from_json(mut value: Value) -> Self {
         upgrade::run(&mut value);
-        match RunRecord::deserialize(&value) {
+        let mut saved = match RunRecord::deserialize(&value) {
             Ok(record) => Self {
                 record,
                 damage: None,
@@ -69,7 +69,9 @@ impl SavedRecord {
                 record: from_valid_fields(&value),
                 damage: Some(format!("run.json is damaged: {error}")),
             },
-        }
+        };
+        upgrade::add_costs(&mut saved.record);
+        saved
     }
 
     /// Returns the record with the last output of a failed test command, which went to the terminal

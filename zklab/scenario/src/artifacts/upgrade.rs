@@ -175,7 +175,14 @@ pub fn event(mut value: Value) -> serde_json::Result<Option<LabEvent>> {
 /// Returns a run's own account if it has other definitions than the current ones. Its events do not
 /// yield the same figures, so the run would not keep its verdict.
 pub fn own_account(record: &RunRecord) -> Option<&Account> {
-    (record.account.as_ref()).filter(|account| account.v < Account::VERSION)
+    (record.account.as_ref()).filter(|account| account.v == 0)
+}
+
+/// Adds the table of costs to an account that release 0.10 or an earlier one has saved.
+pub(super) fn add_costs(record: &mut RunRecord) {
+    if let Some(account) = record.account.as_mut().filter(|account| account.v < 2) {
+        account.update_costs();
+    }
 }
 
 /// Completes a run's own account. Release 0.8 did not save the time to converge there.

@@ -141,7 +141,11 @@ impl Executor {
         self.decide_releases().await;
 
         self.record_unfinished_waits().await;
-        result.reload_us = Some(self.lab.timeline_now_us());
+        let reload_us = self.lab.timeline_now_us();
+        result.reload_us = Some(reload_us);
+        self.lab.progress.end_timeline(reload_us);
+        (self.lab.progress).add_line(reload_us, "restart all servers, to check the stored data");
+
         let restart = FaultRequest::Restart(RestartRequest {
             nodes: vec!["all".to_owned()],
             rolling: false,

@@ -370,11 +370,10 @@ impl Executor {
         round.step_completion_times[&step.id].send_replace(Some(t_us));
     }
 
-    /// Adds an executed action to the case's progress.
+    /// Adds a program or a failed action to the case's progress. The timeline has the other actions.
     fn show(&self, line: &ScheduleLine) {
         let text = match (line.ok, line.do_.command()) {
-            (true, None) if line.do_.is_wait() => return,
-            (true, None) => line.resolved.to_string(),
+            (true, None) => return,
             (_, Some(_)) => format!("{}: {}", line.resolved, line.text),
             (false, None) => format!("{} failed: {}", line.resolved, line.text),
         };

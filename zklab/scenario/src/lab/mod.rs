@@ -80,10 +80,7 @@ impl Lab {
 
         let mut lease = Connection::launch(request.lab.net)?;
         let report: UpReport = lease
-            .call(
-                &Request::Up(Box::new(request)),
-                forward_to(progress, start_us),
-            )?
+            .call(&Request::Up(Box::new(request)), forward_to(progress))?
             .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;
         if let Some(lockout) = report.lockout {
             return Err(lockout);
@@ -207,7 +204,7 @@ impl Lab {
             return response.doing(|| "invalid response from the cluster".to_owned());
         }
         let (root, name) = (self.root.clone(), self.name.clone());
-        let forward = forward_to(&self.progress, self.start_us);
+        let forward = forward_to(&self.progress);
         let task = tokio::task::spawn_blocking(move || {
             Connection::open(&root, &name)?
                 .call(&request, forward)?
@@ -293,20 +290,11 @@ impl Lab {
 }
 
 /// Returns a receiver of a request's interim messages that adds them to the current activity.
-fn forward_to(
-    progress: &CaseProgress,
-    start_us: u64,
-) -> impl FnMut(InterimMessage) -> bool + Send + use<> {
+fn forward_to(progress: &CaseProgress) -> impl FnMut(InterimMessage) -> bool + Send + use<> {
     let set_detail = progress.detail_setter();
-    let progress = progress.clone();
     move |message| {
-        match message {
-            InterimMessage::News(ProgressMessage::Doing(text)) => set_detail(text),
-            InterimMessage::News(ProgressMessage::Act(action)) => {
-                let text = format!("  restarted {}: {}", action.id, action.text);
-                progress.add_line(now_us().saturating_sub(start_us), &text);
-            }
-            _ => {}
+        if let InterimMessage::News(ProgressMessage::Doing(text)) = message {
+            set_detail(text);
         }
         true
     }

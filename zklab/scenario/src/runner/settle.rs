@@ -67,6 +67,9 @@ pub(super) async fn settle(
         executor.records().facts.cut_short_by = Some(run.stop.early_end());
     }
 
+    // The lab's teardown is no fault.
+    (run.case.progress).end_timeline(executor.lab.timeline_now_us());
+
     // Wait until the task has released its reference to the executor.
     stage.sampler.shutdown().await;
     let programs = outcome?.map(|command| (command.result, true));

@@ -50,8 +50,11 @@ pub(super) struct Stage {
 }
 
 impl Stage {
-    /// Starts sampling the nodes' states.
+    /// Starts sampling the nodes' states, and showing the timeline.
     pub(super) fn new(executor: &Arc<Executor>, load: Result<LoadTask, LabError>) -> Self {
+        let lab = &executor.lab;
+        (lab.progress).follow(&lab.events, lab.start_us, executor.begin_us);
+
         Self {
             executor: Arc::clone(executor),
             load,

@@ -325,7 +325,7 @@ impl ExpectationResult {
     }
 
     /// Describes the result, such as `epoch_bumps 2, expected 1`.
-    pub(crate) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         format!("{} {}, expected {}", self.what, self.got, self.wanted)
     }
 }

@@ -108,7 +108,7 @@ fn require_exclusive_lab(facts: &RunFacts) -> Checked<()> {
     }
     if facts.setup.runs_commands() {
         let reason = "your commands can act on the servers";
-        return Err(Omission::inapplicable(
+        return Err(Omission::due_to_programs(
             reason,
             "`zklab run` without commands checks that",
         ));
@@ -403,7 +403,7 @@ fn check_requests(run: &RunEvidence) -> Checked<Judgment> {
             Omission::inapplicable(&facts.why_probes_are_unknown, "replay the case")
         }
         _ if facts.setup.has_exclusive_lab() && facts.setup.has_applications => {
-            Omission::inapplicable(
+            Omission::due_to_programs(
                 "the final series of requests creates znodes, which the applications might see",
                 "run without them",
             )

@@ -171,7 +171,7 @@ impl Findings {
             sync.map(|check| check.message.clone())
                 .filter(|text| !text.is_empty()),
         );
-        notes.extend(Omission::describe_all(&self.omissions));
+        notes.extend(Omission::describe_beyond(&self.omissions, "", false));
         (Verdict::Pass, notes.join("; "))
     }
 }

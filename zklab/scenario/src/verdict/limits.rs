@@ -7,7 +7,7 @@ use super::findings::{cut_short, not_recorded};
 use crate::artifacts::facts::{RunFacts, WaitEnd};
 use crate::artifacts::omission::Omission;
 use crate::spec::checks;
-use crate::spec::expect::{APPLICATION_PREFIX, ExpectationResult, Expectations, Period, Timing};
+use crate::spec::expect::{ExpectationResult, Expectations, Period, Timing};
 use crate::spec::limit::compare_time;
 use crate::spec::limit_table::{Measurements, MissingFigure};
 use crate::spec::limits::ScenarioLimits;
@@ -130,16 +130,7 @@ pub(super) fn implicit_expectations(facts: &RunFacts) -> Vec<ExpectationResult> 
         .iter()
         .filter(|(_, is_required)| *is_required)
     {
-        let name = match program.step.as_str() {
-            "" => None,
-            app if app.starts_with(APPLICATION_PREFIX) => Some(app.to_owned()),
-            step => Some(format!("step {step}")),
-        };
-        results.push(ExpectationResult::for_program(
-            name,
-            program.end.clone(),
-            program.ok,
-        ));
+        results.push(program.expectation());
     }
     results
 }

@@ -3,7 +3,7 @@
 use zklab_base::time_text::format_duration;
 use zklab_ensemble::fault::amount::Unit;
 use zklab_scenario::ExpectationResult;
-use zklab_scenario::artifacts::record::{RunRecord, Verdict};
+use zklab_scenario::artifacts::record::{ProgramResult, RunRecord, Verdict};
 use zklab_scenario::observe::host_monitor::StallMessage;
 pub(crate) use zklab_scenario::spec::checks::describe_rule;
 use zklab_scenario::spec::expect::limit_title;
@@ -34,16 +34,36 @@ pub(crate) fn headline(run: &RunRecord) -> String {
 #[must_use]
 pub(crate) fn readable_verdict_message(run: &RunRecord) -> String {
     let head = format!("{}: ", run.rule_name());
-    let mut text = run
-        .message
-        .strip_prefix(&head)
-        .unwrap_or(&run.message)
-        .to_owned();
+    let message = message_with_commands(run);
+    let mut text = message.strip_prefix(&head).unwrap_or(&message).to_owned();
     for expect in &run.expects {
         let raw = format!("{} {}, expected {}", expect.what, expect.got, expect.wanted);
         text = text.replace(&raw, &describe_missed(expect));
     }
     explain_host_stall(&text).unwrap_or(text)
+}
+
+/// Returns the verdict's message, in which each failed program has its command.
+pub(crate) fn message_with_commands(run: &RunRecord) -> String {
+    let mut text = run.message.clone();
+    for program in run.failed_programs() {
+        text = text.replace(
+            &program.expectation().describe(),
+            &describe_program(program),
+        );
+    }
+    text
+}
+
+/// Returns true if the verdict's message names this program, and no other one has failed.
+pub(crate) fn is_named_alone(run: &RunRecord, program: &ProgramResult) -> bool {
+    run.failed_programs().count() == 1 && run.message.contains(&program.expectation().describe())
+}
+
+/// Describes the end of a program, such as ``step check: exit code 1 from `sh check.sh` ``.
+pub(crate) fn describe_program(program: &ProgramResult) -> String {
+    let name = program.expectation().what;
+    format!("{name}: {} from `{}`", program.end, program.command)
 }
 
 /// Rewrites a message of the form `host stall 300 ms > 100ms (…)` as a sentence.

@@ -106,9 +106,9 @@ impl RunTimeline {
             end_us,
             lanes,
             faults,
-            epochs: epochs(&account, begin_us),
+            epochs: epochs(&account, begin_us..end_us),
             stalls: stalls(&run_dir.events),
-            waits: waits(&run_dir.events, &account),
+            waits: waits(&run_dir.events, &account, end_us),
             lags: lags(&run_dir.samples),
             elections,
             account,
@@ -184,8 +184,10 @@ fn state_of_sample(sample: &Sample) -> Option<NodeDisplayState> {
     }
 }
 
-fn epochs(account: &Account, begin_us: u64) -> Vec<EpochStart> {
+fn epochs(account: &Account, drawn_us: Range<u64>) -> Vec<EpochStart> {
+    let begin_us = drawn_us.start;
     let mut elections = Vec::from_iter(account.first_leader.iter().chain(account.elections()));
+    elections.retain(|election| election.at_us <= drawn_us.end);
     let earlier = elections.partition_point(|election| election.at_us <= begin_us);
     elections.drain(..earlier.saturating_sub(1));
 
@@ -208,9 +210,10 @@ fn stalls(events: &[LabEvent]) -> Vec<HostStall> {
     events.iter().filter_map(stall).collect()
 }
 
-fn waits(events: &[LabEvent], account: &Account) -> Vec<ClientWait> {
+fn waits(events: &[LabEvent], account: &Account, end_us: u64) -> Vec<ClientWait> {
     let ended = events.iter().filter_map(ClientWait::of_event);
-    ended.chain(account.pending_waits.clone()).collect()
+    let pending = (account.pending_waits.iter()).filter(|wait| wait.from_us < end_us);
+    ended.chain(pending.cloned()).collect()
 }
 
 fn lags(samples: &[Sample]) -> Vec<LagSeries> {

@@ -13,10 +13,16 @@ use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 use zklab_scenario::spec::matrix;
 
-use super::describe_attempts;
+use super::{describe_attempts, failed_program_lines};
+use crate::output::color::Colorizer;
 use crate::output::markup::Markup;
-use crate::report::account::FailureAccount;
-use crate::report::analysis::witness;
+use crate::report::account::RowStyle;
+use crate::report::analysis::{rule_text, witness};
+use crate::report::case_account::CaseAccount;
+use crate::report::costs::TableFormat;
+
+/// Width of the table of costs, in columns.
+const TABLE_WIDTH: usize = 100;
 
 /// Entry of one run in the JUnit report or the HTML index.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +33,8 @@ pub(crate) struct CaseEntry {
     pub report: Option<String>,
     /// Root cause of the failure in one sentence, if it is known.
     pub cause: Option<String>,
+    /// Warnings about the traffic of a program that has failed.
+    pub warnings: Vec<String>,
     /// How the run is reported if it is inconclusive.
     pub inconclusive_as: InconclusiveMapping,
 }
@@ -117,7 +125,10 @@ impl CaseEntry {
             Verdict::Missed | Verdict::Failed => Some((
                 "failure",
                 "expectation",
-                or(&run.message, "an expectation was not met"),
+                or(
+                    &rule_text::message_with_commands(run),
+                    "an expectation was not met",
+                ),
             )),
             Verdict::Died => Some((
                 "failure",
@@ -167,20 +178,18 @@ impl CaseEntry {
         }
         if let Some(recovery) = &run.recovery {
             properties.push(("elections", recovery.describe_elections()));
+            properties.push(("clients", recovery.clients.clone().unwrap_or_default()));
             properties.push(("convergence", recovery.describe_convergence()));
         }
         properties.retain(|(_, value)| !value.is_empty());
         properties
     }
 
-    /// Returns the details as lines: incident, settings, cause, evidence, missed expectations, the
-    /// output of failed programs and commands to reproduce.
+    /// Returns the details as lines: the output of failed programs, cause, evidence, missed
+    /// expectations, the costs of the faults, and commands to reproduce.
     fn details(&self) -> Vec<String> {
         let run = &self.run;
-        let mut lines = Vec::new();
-        if let Some(failure) = FailureAccount::of(run) {
-            lines.extend(failure.lines(|text, _| text.to_owned()));
-        }
+        let mut lines = failed_program_lines(run, &self.warnings);
         lines.extend(self.cause.iter().map(|cause| format!("cause: {cause}")));
         for check in run.checks.iter().filter(|check| check.has_failed()) {
             lines.push(format!("{}: {}", check.rule, check.message));
@@ -191,22 +200,24 @@ impl CaseEntry {
             lines.extend(proofs.map(|proof| format!("  {}", proof.line())));
         }
 
-        for missed in run.expects.iter().filter(|expect| !expect.ok) {
+        for missed in run.missed_limits() {
             lines.push(format!(
                 "{}: expected {}, got {}",
                 missed.what, missed.wanted, missed.got
             ));
         }
 
-        for program in run.failed_programs() {
-            lines.push(format!(
-                "last output of `{}` ({}):",
-                program.command, program.end
-            ));
-            lines.extend(program.tail.iter().map(|line| format!("  {line}")));
+        if let Some(case) = CaseAccount::of(run).filter(|_| run.verdict.is_failure()) {
+            lines.extend(case.summary());
+            lines.extend(case.table_lines(TableFormat {
+                width: TABLE_WIDTH,
+                style: RowStyle::default(),
+                paint: Colorizer { on: false },
+            }));
+            lines.extend(case.account.describe_settings());
         }
 
-        lines.extend(Omission::describe_beyond(&run.omissions, ""));
+        lines.extend(Omission::describe_beyond(&run.omissions, "", true));
         lines.extend(describe_attempts(&run.earlier_attempts));
 
         if run.verdict != Verdict::Pass {
@@ -341,6 +352,7 @@ mod tests {
             run: partial_record(value.clone()),
             report: Some("runs/x/report.html".to_owned()),
             cause: None,
+            warnings: Vec::new(),
             inconclusive_as: InconclusiveMapping::Skipped,
         }
     }

@@ -2,7 +2,7 @@
 //! table.
 
 use anstream::adapter::strip_str;
-use zklab_account::Account;
+use zklab_account::costs::table::{COLUMN_TITLES, CostEntry, CostTable};
 use zklab_base::time_text::{format_ms, format_offset};
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::{ProgramResult, RunRecord, Verdict};
@@ -11,11 +11,13 @@ use zklab_scenario::artifacts::recovery::Recovery;
 use super::html::{ComparisonRow, rows, titles};
 use super::{InconclusiveMapping, Totals, describe_attempts, describe_networks};
 use crate::output::text::capitalize;
-use crate::report::account::{AccountRow, FailureAccount, RowStyle, screen_rows};
+use crate::report::account::{self, AccountRow, RowStyle};
 use crate::report::analysis::owners::takeovers_of;
 use crate::report::analysis::root_cause::RootCause;
 use crate::report::analysis::timeline::RunTimeline;
 use crate::report::analysis::{rule_text, time_text, witness};
+use crate::report::case_account::{CaseAccount, traffic_warnings};
+use crate::report::costs::TABLE_LINES_MAX;
 use crate::report::takeover::describe_outcome;
 
 /// Escapes text so that Markdown shows it as it is, in a table cell, a list item or a paragraph.
@@ -82,7 +84,7 @@ pub(crate) fn markdown_of_cases(
     }
 
     text += "| verdict | scenario | seed | server | longest write pause | elections | convergence \
-             | reason |\n|---|---|---|---|---|---|---|---|\n";
+             | clients | reason |\n|---|---|---|---|---|---|---|---|---|\n";
     let are_pending_together = |first: &RunRecord, second: &RunRecord| {
         first.not_started > 0 && second.not_started > 0 && first.file == second.file
     };
@@ -90,22 +92,22 @@ pub(crate) fn markdown_of_cases(
         let (first, mapping) = group[0];
         let reason = match group.iter().map(|(data, _)| data.run.not_started).sum() {
             count @ 2_u64.. => format!("the run did not reach {count} cases, from this one on"),
-            _ => first.run.message.clone(),
+            _ => rule_text::message_with_commands(&first.run),
         };
         text += &table_row(&first.run, mapping, &reason);
     }
 
     for (data, _) in cases {
         let run = &data.run;
-        text.push_str(&applications(data));
         if run.verdict != Verdict::Pass && !run.is_unsupported() && run.not_started == 0 {
-            text.push_str(&failure_details(data));
+            text.push_str(&failure_details(data, style));
+        } else if let Some(case) = CaseAccount::of(run).filter(|_| cases.len() == 1) {
+            text += &format!(
+                "\n### What each fault cost\n\n{}",
+                account_text(&case, style)
+            );
         }
-    }
-    if let [(data, _)] = cases
-        && let Some(account) = &data.run.account
-    {
-        text += &format!("\n### What happened\n\n{}", account_text(account, style));
+        text.push_str(&applications(data));
     }
     text
 }
@@ -126,16 +128,18 @@ fn table_row(run: &RunRecord, mapping: InconclusiveMapping, reason: &str) -> Str
     let recovery =
         |describe: fn(&Recovery) -> String| run.recovery.as_ref().map_or("–".to_owned(), describe);
 
+    let clients = (run.recovery.as_ref()).and_then(|recovery| recovery.clients.as_deref());
     let mut reasons = Vec::from_iter((!reason.is_empty()).then(|| reason.to_owned()));
     reasons.extend(describe_attempts(&run.earlier_attempts));
     format!(
-        "| {mark} {} | {} | {} | {} | {gap} | {} | {} | {} |\n",
+        "| {mark} {} | {} | {} | {} | {gap} | {} | {} | {} | {} |\n",
         run.title(),
         cell(&run.name),
         run.seed_text(),
         cell(&run.server),
         recovery(Recovery::describe_elections),
         recovery(Recovery::describe_convergence),
+        cell(clients.unwrap_or("–")),
         cell(&reasons.join("; ")),
     )
 }
@@ -163,7 +167,7 @@ fn running_lab(lab: &RunData, style: RowStyle) -> String {
         run.net,
         cell(&run.message)
     );
-    text.extend((run.account.as_ref()).map(|account| account_text(account, style)));
+    text.extend(CaseAccount::of(run).map(|case| account_text(&case, style)));
 
     for record in takeovers_of(lab, (run.ms * 1e3) as u64) {
         let time = format_offset(record.fault.t_us + record.observed_us);
@@ -173,17 +177,59 @@ fn running_lab(lab: &RunData, style: RowStyle) -> String {
     text
 }
 
-fn account_text(account: &Account, style: RowStyle) -> String {
-    let parts = [Some(account.summary()), account.describe_settings()];
-    let summary = Vec::from_iter(parts.into_iter().flatten()).join("; ");
-    let mut text = format!("{}\n\n", cell(&summary));
+/// Renders the summary, the table of costs and the settings. A complete style adds the timeline.
+fn account_text(case: &CaseAccount<'_>, style: RowStyle) -> String {
+    let account = case.account;
+    let sentences = |lines: Vec<String>| {
+        let sentences = lines.iter().map(|line| cell(&capitalize(line)) + ".");
+        Vec::from_iter(sentences).join(" ")
+    };
+    let height = |entry: &CostEntry<'_>| entry.lines().len() + entry.remarks().len();
+    let (table, rows) = match style.is_complete {
+        true => (
+            CostTable::new(&account.costs, |_| true),
+            account::all_rows(account, style),
+        ),
+        false => (
+            case.table().shortened(TABLE_LINES_MAX, height),
+            case.excerpt(),
+        ),
+    };
 
-    let (intro, rows) = screen_rows(account, style, |rows| list(rows).lines().count());
-    text.extend(intro.map(|intro| format!("{}\n\n", cell(&intro))));
-    text += &list(&rows);
-    for note in &account.notes {
-        text += &format!("\nNote: {}.\n", cell(note));
+    let rest = account.describe_settings().into_iter().chain(case.checks());
+    let mut parts = vec![
+        sentences(case.summary()),
+        cost_table(&table, style),
+        list(&rows),
+        sentences(rest.collect()),
+    ];
+    parts.extend(account::notes(account).map(|note| format!("Note: {}.", cell(note))));
+
+    let parts = parts.iter().map(|part| part.trim_end());
+    Vec::from_iter(parts.filter(|part| !part.is_empty())).join("\n\n") + "\n"
+}
+
+/// Renders a table of costs, or nothing if it has no rows.
+fn cost_table(table: &CostTable<'_>, style: RowStyle) -> String {
+    if table.entries.is_empty() {
+        return String::new();
     }
+
+    let mut text = format!("| {} |\n|--:|---|---|--:|--:|\n", COLUMN_TITLES.join(" | "));
+    for entry in &table.entries {
+        for line in entry.lines() {
+            let time = style.time(line.at_us);
+            let figures = line.figures.join(" | ");
+            text += &format!(
+                "| {time} | {} | {figures} |\n",
+                cell(&line.faults.join(" "))
+            );
+        }
+        for remark in entry.remarks() {
+            text += &format!("| | *{}* | | | |\n", cell(&remark));
+        }
+    }
+    text.extend((table.describe_omitted()).map(|rest| format!("| … | {rest} | | | |\n")));
     text
 }
 
@@ -221,7 +267,7 @@ fn applications(run_dir: &RunData) -> String {
 }
 
 /// Renders the details of a run that did not pass.
-fn failure_details(run_dir: &RunData) -> String {
+fn failure_details(run_dir: &RunData, style: RowStyle) -> String {
     let run = &run_dir.run;
     let mut text = format!(
         "\n### {}: {} ({})\n\n",
@@ -232,16 +278,12 @@ fn failure_details(run_dir: &RunData) -> String {
     if let Some(rule) = &run.rule {
         text.push_str(&format!("**{}** ", cell(rule)));
     }
-    text.push_str(&format!("{}\n\n", cell(&run.message)));
-    if let Some(failure) = FailureAccount::of(run) {
-        text += &format!("{}.\n\n", cell(&capitalize(&failure.intro)));
-        if !failure.rows.is_empty() {
-            text += &format!("{}\n", list(&failure.rows));
-        }
-        if let Some(settings) = &failure.settings {
-            text += &format!("{}\n\n", cell(&capitalize(settings)));
-        }
+    text += &format!("{}\n\n", cell(&rule_text::message_with_commands(run)));
+    text.extend(run.failed_programs().map(last_output));
+    for warning in traffic_warnings(run, &run_dir.dir) {
+        text += &format!("Warning: {}\n\n", cell(&warning));
     }
+
     if let Some(meaning) = rule_text::describe_rule(run.rule_name()) {
         text.push_str(&format!("Guarantee: {}\n\n", meaning.guarantee));
     }
@@ -263,7 +305,7 @@ fn failure_details(run_dir: &RunData) -> String {
     for proof in &proofs {
         text.push_str(&format!("- {}\n", code(&proof.line())));
     }
-    for missed in run.expects.iter().filter(|expect| !expect.ok) {
+    for missed in run.missed_limits() {
         text.push_str(&format!(
             "- {}: expected {}, got {}\n",
             cell(&rule_text::describe_expectation_key(&missed.what)),
@@ -272,7 +314,9 @@ fn failure_details(run_dir: &RunData) -> String {
         ));
     }
 
-    text.extend(run.failed_programs().map(last_output));
+    if let Some(case) = CaseAccount::of(run) {
+        text = format!("{}\n\n{}", text.trim_end(), account_text(&case, style));
+    }
 
     for (word, command) in [("Reproduce", &run.repro), ("Minimize", &run.shrink)] {
         if !command.is_empty() {
@@ -291,14 +335,13 @@ fn last_output(program: &ProgramResult) -> String {
     let output = strip_str(&program.tail.join("\n")).to_string();
     let fence = "`".repeat(longest_backtick_run(&output).max(2) + 1);
     let command = code(&program.command);
-    format!("\nLast output of {command}:\n\n{fence}text\n{output}\n{fence}\n")
+    format!("Last output of {command}:\n\n{fence}text\n{output}\n{fence}\n\n")
 }
 
 /// Returns the titles of the runs and the rows of their comparison.
 #[must_use]
 pub(crate) fn comparison(runs: &[RunData]) -> (Vec<String>, Vec<ComparisonRow>) {
-    let timelines: Vec<RunTimeline> = runs.iter().map(RunTimeline::of).collect();
-    (titles(runs), rows(runs, &timelines))
+    (titles(runs), rows(runs))
 }
 
 /// Renders the comparison of several runs as a Markdown table.
@@ -309,7 +352,7 @@ pub(crate) fn comparison_markdown(runs: &[RunData]) -> String {
     let mut text = format!("| | {} |\n|---|", titles.join(" | "));
     text.push_str(&"---|".repeat(runs.len()));
     text.push('\n');
-    for row in rows {
+    for row in rows.iter().filter(|row| row.is_shown) {
         let cells: Vec<String> = row.cells.iter().map(|text| cell(text)).collect();
         text.push_str(&format!(
             "| {} | {} |\n",

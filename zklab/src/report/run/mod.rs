@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use zklab_base::error::{ErrorContext, LabError};
+use zklab_base::time_text::format_ms;
 use zklab_scenario::apptest::sweep::SweepOutcome;
 pub(crate) use zklab_scenario::artifacts::load_series::LoadSeries;
 pub(crate) use zklab_scenario::artifacts::read::{RunData, find};
@@ -32,8 +33,10 @@ pub(crate) use self::markdown::{comparison, comparison_markdown, markdown_of_cas
 pub(crate) use self::table::table;
 pub(crate) use self::totals::{Totals, describe_attempts};
 use super::analysis::root_cause::RootCause;
+use super::analysis::rule_text;
 pub(crate) use super::analysis::timeline::RunTimeline;
 pub(crate) use super::analysis::witness::WitnessEntry;
+use crate::output::text::printable;
 
 /// Writes `report.html` into a run directory and returns its path.
 ///
@@ -77,6 +80,37 @@ pub(crate) fn analyze(record: &RunRecord) -> RootCause {
 pub(crate) fn describe_networks<'a>(kinds: impl Iterator<Item = &'a str>) -> Option<String> {
     let kinds: BTreeSet<&str> = kinds.filter(|kind| !kind.is_empty()).collect();
     (!kinds.is_empty()).then(|| format!("network {}", Vec::from_iter(kinds).join(" and ")))
+}
+
+/// Returns the end of a case's first line, such as `, longest write pause 1.24 s`, if a client wrote.
+pub(crate) fn describe_write_pause(run: &RunRecord) -> String {
+    let pause = run.load.write_pause_ms().map(format_ms);
+    pause.map_or_else(String::new, |pause| {
+        format!(", longest write pause {pause}")
+    })
+}
+
+/// Returns the last output of the user's programs that failed, and then the warnings about their
+/// traffic. A program is named here unless it is the only reason for the verdict.
+pub(crate) fn failed_program_lines(run: &RunRecord, warnings: &[String]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for program in run.failed_programs() {
+        if !rule_text::is_named_alone(run, program) {
+            lines.push(printable(&rule_text::describe_program(program)));
+        }
+        lines.extend(
+            program
+                .tail
+                .iter()
+                .map(|line| format!("| {}", printable(line))),
+        );
+    }
+    lines.extend(
+        warnings
+            .iter()
+            .map(|warning| format!("warning: {}", printable(warning))),
+    );
+    lines
 }
 
 /// Writes `text` to a file, and creates its directory if necessary.

@@ -24,7 +24,7 @@ fn render(runs: &[RunData], width: usize) -> String {
     let (titles, rows) = comparison(runs);
     let mut table = Builder::default();
     table.push_record(std::iter::once(String::new()).chain(titles));
-    for row in rows {
+    for row in rows.into_iter().filter(|row| row.is_shown) {
         table.push_record(std::iter::once(row.title).chain(row.cells));
     }
     let mut table = table.build();

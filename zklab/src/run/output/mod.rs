@@ -7,6 +7,7 @@ use std::path::Path;
 use serde_json::json;
 use zklab_base::time_text::format_ms;
 use zklab_net::links::NetKind;
+use zklab_net::traffic::count_noun;
 use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::record::KUBERNETES_NETWORK;
 use zklab_scenario::artifacts::summary::Summary;
@@ -14,30 +15,24 @@ use zklab_scenario::spec::expect::NO_OWNER_MAX;
 use zklab_scenario::{Plan, RunRecord, Verdict, shell_path};
 
 use crate::output::Printer;
-use crate::report::account::FailureAccount;
 use crate::report::analysis::root_cause::RootCause;
+use crate::report::analysis::rule_text;
+use crate::report::case_account::{CaseAccount, traffic_warnings};
 use crate::report::run::{LoadSeries, RunData, Totals, WitnessEntry};
 use crate::report::{run, takeover};
-
-/// Maximum number of faults listed for a failed case. The run directory has all of them.
-const FAULTS_SHOWN_MAX: usize = 6;
 
 /// The analysis of a case, and its note if it is an accepted find.
 type Find<'a> = (&'a RootCause, Option<&'a str>);
 
 /// Prints the result of a case.
 pub(crate) fn case(out: &Printer, record: &RunRecord) {
-    analyzed_case(out, record, &run::analyze(record), None);
+    analyzed_case(out, record, (&run::analyze(record), None), true);
 }
 
-/// Like [`case`], for a case that has already been analyzed. `accepted` is the note of an
-/// accepted find.
-pub(crate) fn analyzed_case(
-    out: &Printer,
-    record: &RunRecord,
-    analysis: &RootCause,
-    accepted: Option<&str>,
-) {
+/// Like [`case`], for a case that has already been analyzed. One of several cases has its table of
+/// costs only if it has failed.
+pub(crate) fn analyzed_case(out: &Printer, record: &RunRecord, find: Find<'_>, is_only_case: bool) {
+    let (analysis, accepted) = find;
     let broken = || record.checks.iter().filter(|check| check.has_failed());
     let ids = broken().flat_map(|check| check.witness.iter().filter_map(|line| line.get("id")));
     let witness: Vec<_> = ids.collect();
@@ -78,7 +73,7 @@ pub(crate) fn analyzed_case(
         "repro": record.repro,
     }));
 
-    print_verdict(out, record, (analysis, accepted), &proof);
+    print_verdict(out, record, find, &proof, is_only_case);
 }
 
 /// Prints an attempt that the host has spoiled, before the case is repeated.
@@ -108,7 +103,13 @@ pub(crate) fn private_files(out: &Printer, run_dir: &Path) {
     }
 }
 
-fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[String]) {
+fn print_verdict(
+    out: &Printer,
+    record: &RunRecord,
+    find: Find<'_>,
+    proof: &[String],
+    has_table: bool,
+) {
     let paint = out.paint;
     let mut label = record.label();
     if record.server_word != "zkd" || !record.version_of.is_empty() {
@@ -118,23 +119,14 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
         label = format!("{label} (attempt {})", record.earlier_attempts.len() + 1);
     }
 
-    let pause = record.load.write_pause_ms();
-    let pause = pause.map_or_else(String::new, |ms| {
-        format!(", longest write pause {}", format_ms(ms))
-    });
     match record.verdict {
         Verdict::Pass => out.sentence(
             &format!(
-                "  {} {label}  took {}, {} {}, {} requests{pause}",
+                "  {} {label}  took {}, {}{}",
                 paint.green("PASS"),
                 format_ms(record.ms),
-                record.faults,
-                if record.faults == 1 {
-                    "fault"
-                } else {
-                    "faults"
-                },
-                record.load.ops,
+                count_noun(record.faults, "fault"),
+                run::describe_write_pause(record),
             ),
             9,
         ),
@@ -154,7 +146,7 @@ fn print_verdict(out: &Printer, record: &RunRecord, find: Find<'_>, proof: &[Str
         _ => return failed(out, record, &label, find, proof),
     }
 
-    print_recovery(out, record);
+    print_account(out, record, has_table);
     for line in met_owner_limits(record) {
         out.line(&format!("       {line}"));
     }
@@ -172,7 +164,7 @@ pub(crate) fn unfinished_case(out: &Printer, record: &RunRecord) {
 }
 
 fn print_omissions(out: &Printer, record: &RunRecord) {
-    if let Some(text) = Omission::describe_beyond(&record.omissions, &record.message) {
+    if let Some(text) = Omission::describe_beyond(&record.omissions, &record.message, out.verbose) {
         out.sentence(&format!("       {text}"), 9);
     }
 }
@@ -186,16 +178,16 @@ pub(crate) fn met_owner_limits(record: &RunRecord) -> impl Iterator<Item = Strin
     })
 }
 
-fn print_recovery(out: &Printer, record: &RunRecord) {
-    if let Some(recovery) = &record.recovery {
-        out.sentence(&format!("       {recovery}"), 9);
+fn print_account(out: &Printer, record: &RunRecord, has_table: bool) {
+    if let Some(case) = CaseAccount::of(record) {
+        out.line(&case.terminal_lines(out, 7, has_table).join("\n"));
     }
     for line in takeover::terminal_lines(&record.applications) {
         out.line(&format!("       {line}"));
     }
 }
 
-/// Prints a failed case: the reason, the evidence, the injected faults and the run directory.
+/// Prints a failed case: the reason, the evidence, the costs of the faults and the run directory.
 fn failed(
     out: &Printer,
     record: &RunRecord,
@@ -205,7 +197,7 @@ fn failed(
 ) {
     let why = match record.verdict {
         Verdict::Environment => format!("environment: {}", record.message),
-        _ => record.message.clone(),
+        _ => rule_text::message_with_commands(record),
     };
     let word = match accepted {
         Some(_) => out.paint.yellow("ACCEPTED"),
@@ -219,8 +211,9 @@ fn failed(
         out.sentence(&format!("       {why}"), 9);
     }
 
-    if let Some(failure) = FailureAccount::of(record) {
-        out.line(&failure.terminal_lines(out, 7).join("\n"));
+    let warnings = traffic_warnings(record, Path::new(&record.folder));
+    for line in run::failed_program_lines(record, &warnings) {
+        out.line(&format!("       {line}"));
     }
     for (text, signature) in analysis.causes() {
         out.sentence(&format!("       cause: {text}"), 9);
@@ -245,26 +238,8 @@ fn failed(
     for line in proof {
         out.line(&format!("       {line}"));
     }
-    for ran in record.programs.iter().filter(|ran| !ran.ok) {
-        out.line(&format!(
-            "       {}: {} ({})",
-            ran.step, ran.command, ran.end
-        ));
-        for line in &ran.tail {
-            out.line(&format!("         {line}"));
-        }
-    }
 
-    let mut faults = record.story.clone();
-    let more = faults.len().saturating_sub(FAULTS_SHOWN_MAX);
-    faults.truncate(FAULTS_SHOWN_MAX);
-    if more > 0 {
-        faults.push(format!("{more} more"));
-    }
-    if !faults.is_empty() {
-        out.sentence(&format!("       faults: {}", faults.join(" · ")), 9);
-    }
-    print_recovery(out, record);
+    print_account(out, record, true);
     print_omissions(out, record);
 
     // `replay` runs in a lab, so it does not reproduce a run on a cluster.

@@ -21,7 +21,7 @@ use zklab_scenario::{ApplicationSummary, Case, RunRecord, Verdict};
 
 use self::failure::FailureContext;
 use crate::output::Printer;
-use crate::report::account::FailureAccount;
+use crate::report::case_account::CaseAccount;
 use crate::report::run::{RunData, RunTimeline};
 use crate::report::takeover;
 
@@ -102,35 +102,16 @@ pub(crate) fn print_result(
         "folder": is_dir_kept.then_some(&record.folder),
     }));
 
-    let mut line = faults(record, &timeline);
-    if !won.is_empty() {
-        line += &format!("; {}", count_noun(won.len(), "election"));
-    }
-    out.stderr_line(&line);
-    if let Some(experience) = &summary.experience {
-        out.stderr_line(&experience_line(experience));
-    }
-    let takeovers = takeover::terminal_lines(&record.applications).into_iter();
-    for line in takeovers.chain(crate::run::output::met_owner_limits(record)) {
-        out.stderr_line(&line);
-    }
-    for notice in &summary.notices {
-        out.stderr_line(&format!("note: {notice}"));
-    }
-
     if record.verdict == Verdict::Interrupted {
         let after = format_ms(command.map_or(0.0, |ran| ran.ms));
         out.stderr_line(&format!("interrupted after {after}; no checks were run"));
     } else {
         print_programs(out, record, summary);
         print_ensemble(out, record, summary);
-        let failure = FailureAccount::of(record);
-        if let Some(failure) = failure {
-            out.stderr_line(&failure.terminal_lines(out, 5).join("\n"));
-        }
-        context.print(out, record);
     }
     print_warnings(out, summary, command.is_some_and(|ran| ran.ok));
+    context.print(out, record);
+    print_costs(out, record, summary, &timeline);
 
     if is_dir_kept {
         out.stderr_line(&format!("report: {}/report.html", record.folder));
@@ -141,6 +122,34 @@ pub(crate) fn print_result(
             out.complete_command(&record.repro)
         ));
     }
+}
+
+/// Prints the faults, and what they cost the ensemble and the application.
+fn print_costs(
+    out: &Printer,
+    record: &RunRecord,
+    summary: &ApplicationSummary,
+    timeline: &RunTimeline,
+) {
+    let mut lines = vec![faults(record, timeline)];
+    lines.extend(summary.experience.as_ref().map(experience_line));
+    if let Some(case) = CaseAccount::of(record) {
+        let out = Printer {
+            paint: out.stderr_colorizer(),
+            ..out.clone()
+        };
+        lines.extend(case.terminal_lines(&out, 0, true));
+    }
+
+    lines.extend(takeover::terminal_lines(&record.applications));
+    lines.extend(crate::run::output::met_owner_limits(record));
+    lines.extend(
+        summary
+            .notices
+            .iter()
+            .map(|notice| format!("note: {notice}")),
+    );
+    out.stderr_line(&lines.join("\n"));
 }
 
 fn print_warnings(out: &Printer, summary: &ApplicationSummary, has_command_passed: bool) {
@@ -231,7 +240,7 @@ fn print_ensemble(out: &Printer, record: &RunRecord, summary: &ApplicationSummar
     if !line.is_empty() {
         out.stderr_line(&line);
     }
-    if let Some(text) = Omission::describe_beyond(&record.omissions, &line) {
+    if let Some(text) = Omission::describe_beyond(&record.omissions, &line, out.verbose) {
         out.stderr_line(&format!("note: {text}"));
     }
 }

@@ -155,8 +155,10 @@ pub(crate) fn print_outcome(out: &Printer, outcome: &SweepOutcome, index: Option
 }
 
 pub(super) fn printable(line: &str) -> String {
-    let printable = line.chars().map(|c| if c.is_control() { ' ' } else { c });
-    printable.take(LINE_MAX).collect()
+    crate::output::text::printable(line)
+        .chars()
+        .take(LINE_MAX)
+        .collect()
 }
 
 fn print_group(out: &Printer, group: &FailureGroup<'_>) {

@@ -51,6 +51,10 @@ pub fn add_owner_gaps(account: &mut Account, events: &[LabEvent], from_us: u64) 
             }
         }
     }
+
+    if !changes.is_empty() {
+        account.update_costs();
+    }
 }
 
 fn gap_of_takeover(takeover: &Takeover, changes: &[(u64, OwnerChange)]) -> OwnerGap {

@@ -105,6 +105,13 @@ pub enum Request {
         /// The number of events.
         count: u64,
     },
+    /// Stream at most this many events, half of them before a time.
+    EventsAround {
+        /// The time on the event timeline.
+        t_us: u64,
+        /// The number of events.
+        count: u64,
+    },
     /// Return the account of the lab.
     Account {
         /// Time on the monotonic clock before which nothing is needed.

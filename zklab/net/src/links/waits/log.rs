@@ -3,14 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use zklab_base::event::{ClientWait, LabEventKind};
+use zklab_base::event::{ClientWait, LabEventKind, NOTABLE_WAIT_US};
 use zklab_base::id::NodeId;
 
 use super::client::{Client, WaitStart};
 use super::recent::RecentSessions;
-
-/// Length from which a wait is reported, in microseconds. Shorter ones are ordinary latency.
-pub const NOTABLE_WAIT_US: u64 = 50_000;
 
 /// Waits and events of sessions, with times on the monotonic clock.
 #[derive(Debug, Default)]

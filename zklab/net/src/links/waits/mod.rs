@@ -26,7 +26,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use zklab_base::clock::now_us;
 use zklab_base::id::NodeId;
 
-pub use self::log::{ClientReports, NOTABLE_WAIT_US};
+pub use self::log::ClientReports;
 pub use self::owner::client_name_of_app;
 use self::owner::{Owner, OwnerId};
 pub use self::tracker::HiddenWaits;

@@ -1,7 +1,7 @@
 //! Tests the wait tracker on constructed messages.
 
 use zkd_proto::prng::Prng;
-use zklab_base::event::LabEventKind;
+use zklab_base::event::{LabEventKind, NOTABLE_WAIT_US};
 
 use super::absent::{EXPECTED_MIN_US, WAITING_MAX};
 use super::recent::{RECENT_SESSIONS, RecentSessions};

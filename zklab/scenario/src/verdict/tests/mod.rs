@@ -68,15 +68,19 @@ fn each_limit_reads_the_figure_that_is_printed() {
                 None => result.got.clone(),
             }
         };
-        let summary = record.account.as_ref().unwrap().summary();
-        let printed = format!("{summary}; {}", record.recovery.as_ref().unwrap());
+        let account = record.account.as_ref().unwrap();
+        let mut printed = Vec::from(account.summary());
+        printed.extend(account.describe_write_pause());
+        printed.extend(account.describe_unexplained_pause());
+        printed.push(record.recovery.as_ref().unwrap().describe_convergence());
+        let printed = printed.join("; ");
         let quorum = ["no quorum for", "no write for"][round as usize % 2];
 
         for phrase in [
             format!("longest write pause {}", got("no_writes_max")),
             format!("{quorum} {}", got("quorum_regained_within")),
             format!("converged {} after", got("converge_within")),
-            format!("{} election;", got("epoch_bumps")),
+            format!("{} election,", got("epoch_bumps")),
         ] {
             assert!(printed.contains(&phrase), "{phrase:?} in {printed:?}");
         }
@@ -120,7 +124,12 @@ fn write_of_any_canary_ends_a_pause() {
 
     run.facts.workload.canary_waits_us = Some(vec![(84 * S..END_US + S, false)]);
     let account = run.verdict("").account.unwrap();
-    assert!(account.summary().ends_with("write pause 16 s so far"));
+    assert!(
+        account
+            .describe_write_pause()
+            .unwrap()
+            .ends_with("write pause 16 s so far")
+    );
 
     let mut canaries = crate::artifacts::availability::Availability::default();
     canaries.set_write_pause(&account, Some(90 * S));

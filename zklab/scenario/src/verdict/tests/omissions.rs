@@ -71,7 +71,16 @@ fn failure_is_found_or_its_check_is_named_in_any_setup() {
 
             let record = run.verdict("");
             let is_found = record.exit == 3 && record.message.starts_with("expiry took the lock");
-            let is_named = is_omitted(&record, "expiry") && record.message.contains("expiry, ");
+            // Only `-v` names the checks that the user's commands rule out.
+            let verbose = Omission::describe_beyond(&record.omissions, "", true);
+            let verbose = verbose.filter(|_| run.facts.setup.runs_commands());
+            let text = verbose.as_ref().unwrap_or(&record.message);
+            let is_named = is_omitted(&record, "expiry") && text.contains("expiry, ");
+            assert!(
+                !record.message.contains("your commands"),
+                "{}",
+                record.message
+            );
             assert!(
                 if first < 2 { is_found } else { is_named },
                 "{first}, {second}: {record:?}"
@@ -85,7 +94,7 @@ fn every_check_that_is_turned_off_is_named_even_in_a_failure() {
     for (key, name) in checks::keys() {
         let scenario = format!("check.{key} = false\nexpect.ops_min = 99");
         let record = RunBuilder::new(3, "").verdict(&scenario);
-        let text = Omission::describe_beyond(&record.omissions, &record.message).unwrap();
+        let text = Omission::describe_beyond(&record.omissions, &record.message, false).unwrap();
         assert!(
             record.exit == 3 && text.contains(&format!("{name} not checked: turned off")),
             "{text}"

@@ -19,7 +19,7 @@ fn run_of_each_release_keeps_its_verdict_and_has_an_account() {
         }
 
         let account = RunData::read(&dir).unwrap().run.account.unwrap();
-        text += &format!("  {}\n", account.summary());
+        text += &format!("  {}\n", account.summary().join("; "));
     }
     zkd_proto::golden::assert_golden(root.join("verdicts.txt"), &text);
 }

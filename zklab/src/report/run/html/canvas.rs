@@ -82,10 +82,10 @@ impl TimeScale {
         })
     }
 
-    /// Returns the time that is `width` pixels to the right of `us`.
-    pub(super) fn time_right_of_us(&self, us: u64, width: f64) -> u64 {
-        let length_us = (width / AXIS_WIDTH * self.length_us as f64) as u64;
-        self.time_at_us(self.clamped_offset_us(us) + length_us)
+    /// Returns the time that is drawn `width` to the right of `us`, or to its left if that is negative.
+    pub(super) fn time_beside_us(&self, us: u64, width: f64) -> u64 {
+        let length_us = (width / AXIS_WIDTH * self.length_us as f64) as i64;
+        self.time_at_us(self.clamped_offset_us(us).saturating_add_signed(length_us))
     }
 
     /// Formats the offset of a time on the axis in milliseconds, for the script.

@@ -1,6 +1,6 @@
 //! Compares several runs, such as one scenario on different servers, or before and after a change.
 
-use zklab_account::views::elections::ElectionOutcome;
+use zklab_account::Account;
 use zklab_base::time_text::{format_duration, format_ms};
 use zklab_scenario::LoadRecord;
 use zklab_scenario::artifacts::availability::{Availability, FIGURE_TITLES};
@@ -26,6 +26,8 @@ pub(crate) struct ComparisonRow {
     pub title: String,
     /// The value in each run.
     pub cells: Vec<String>,
+    /// Whether a reader sees the row. Scripts get all rows.
+    pub is_shown: bool,
 }
 
 /// Returns a title for each run: its server and seed, and its directory if those are not unique.
@@ -47,75 +49,106 @@ pub(in crate::report::run) fn titles(runs: &[RunData]) -> Vec<String> {
     .collect()
 }
 
+/// Returns a row. The part of `what` before `=` is the key that scripts rely on, and the rest is the title.
+fn row_of(runs: &[RunData], what: &str, cell_of: impl Fn(&RunRecord) -> String) -> ComparisonRow {
+    let (key, title) = what.split_once('=').unwrap_or((what, what));
+    ComparisonRow {
+        key: key.to_owned(),
+        title: title.to_owned(),
+        cells: runs.iter().map(|data| cell_of(&data.run)).collect(),
+        is_shown: true,
+    }
+}
+
 /// Builds the rows of the comparison.
 #[must_use]
-pub(in crate::report::run) fn rows(
-    runs: &[RunData],
-    timelines: &[RunTimeline],
-) -> Vec<ComparisonRow> {
-    let mut rows: Vec<ComparisonRow> = Vec::new();
-    let mut row = |what: &str, of: &dyn Fn(&RunData, &RunTimeline) -> String| {
-        let cells = runs.iter().zip(timelines);
-        // The part before `=` is the key that scripts rely on, and the rest is the title.
-        let (key, title) = what.split_once('=').unwrap_or((what, what));
-        rows.push(ComparisonRow {
-            key: key.to_owned(),
-            title: title.to_owned(),
-            cells: cells.map(|(data, timeline)| of(data, timeline)).collect(),
-        });
-    };
-
-    row("scenario", &|data, _| data.run.name.clone());
-    row(VERDICT_ROW_KEY, &|data, _| {
-        let run = &data.run;
-        match run.verdict {
+pub(in crate::report::run) fn rows(runs: &[RunData]) -> Vec<ComparisonRow> {
+    let mut rows = vec![
+        row_of(runs, "scenario", |run| run.name.clone()),
+        row_of(runs, VERDICT_ROW_KEY, |run| match run.verdict {
             Verdict::Bug => format!("{}: {}", run.title(), run.rule_name()),
             _ => run.title().to_owned(),
-        }
-    });
+        }),
+    ];
     if runs.iter().any(|data| data.run.verdict != Verdict::Pass) {
-        row("what happened=reason", &|data, _| {
-            rule_text::headline(&data.run)
-        });
+        rows.push(row_of(runs, "what happened=reason", rule_text::headline));
     }
 
-    row("operations", &|data, _| {
-        load_cell_text(data, |load| format_count(load.ops))
-    });
-    row("never answered=no response", &|data, _| {
-        load_cell_text(data, |load| format_count(load.unknown))
-    });
-    row("median latency", &|data, _| {
-        load_cell_text(data, |load| format_ms(load.p50_ms))
-    });
-    row("99th percentile=p99 latency", &|data, _| {
-        load_cell_text(data, |load| format_ms(load.p99_ms))
-    });
-    row(
-        "longest time without a write=longest write pause",
-        &|data, _| load_cell_text(data, |load| format_ms(load.longest_gap_ms)),
-    );
-
-    row("elections with a new leader", &|_, timeline| {
-        election_times(timeline).len().to_string()
-    });
-    row(
-        "time to a leader, median=median time to a new leader",
-        &|_, timeline| quantile(election_times(timeline), 50),
-    );
-    row(
-        "time to a leader, longest=longest time to a new leader",
-        &|_, timeline| quantile(election_times(timeline), 100),
-    );
-    row("epochs", &|_, timeline| timeline.epochs.len().to_string());
-    row(
-        "machine stood still, longest=longest host stall",
-        &|data, _| format_ms(data.run.host_stall_max_ms),
-    );
+    rows.extend(account_rows(runs));
+    rows.extend(workload_rows(runs));
+    let stall = "machine stood still, longest=longest host stall";
+    rows.push(row_of(runs, stall, |run| format_ms(run.host_stall_max_ms)));
 
     add_availability_rows(runs, &mut rows);
     add_check_rows(runs, &mut rows);
     rows
+}
+
+/// Returns the rows of the clients' waits, the outages and the elections.
+fn account_rows(runs: &[RunData]) -> [ComparisonRow; 7] {
+    let row = |what, cell_of: fn(&Account) -> Option<String>| {
+        let cell_of = |run: &RunRecord| run.account.as_ref().and_then(cell_of);
+        row_of(runs, what, |run| {
+            cell_of(run).unwrap_or_else(|| "–".to_owned())
+        })
+    };
+    [
+        row("client wait", |account| {
+            match account.has_measured_clients() {
+                true => account.describe_longest_wait(),
+                false => Some("not measured".to_owned()),
+            }
+        }),
+        row("sessions lost", |account| {
+            let count = account.lost_session_count();
+            Some(count.map_or("not measured".to_owned(), |count| count.to_string()))
+        }),
+        row("no quorum, in all", |account| {
+            let lengths_us = account.outage_lengths_us();
+            (!lengths_us.is_empty()).then(|| format_duration(lengths_us.iter().sum()))
+        }),
+        row("time to a leader, median=no quorum, median", |account| {
+            outage_quantile(account, 50)
+        }),
+        row("time to a leader, longest=no quorum, longest", |account| {
+            outage_quantile(account, 100)
+        }),
+        row("elections with a new leader=elections", |account| {
+            Some(account.elections().len().to_string())
+        }),
+        row("epochs", |account| {
+            let count = account
+                .first_leader
+                .iter()
+                .chain(account.elections())
+                .count();
+            Some(count.to_string())
+        }),
+    ]
+}
+
+/// Returns the rows of the workload. The write pause is shown only in place of the clients' waits.
+fn workload_rows(runs: &[RunData]) -> [ComparisonRow; 5] {
+    let row = |what, cell_of: fn(&LoadRecord) -> String| {
+        row_of(runs, what, |run| {
+            run.workload().map_or("–".to_owned(), cell_of)
+        })
+    };
+    let has_waits =
+        |data: &RunData| (data.run.account.as_ref()).is_some_and(Account::has_measured_clients);
+    let pause = "longest time without a write=longest write pause";
+    [
+        ComparisonRow {
+            is_shown: !runs.iter().all(has_waits),
+            ..row(pause, |load| format_ms(load.longest_gap_ms))
+        },
+        row("operations", |load| format_count(load.ops)),
+        row("never answered=no response", |load| {
+            format_count(load.unknown)
+        }),
+        row("median latency", |load| format_ms(load.p50_ms)),
+        row("99th percentile=p99 latency", |load| format_ms(load.p99_ms)),
+    ]
 }
 
 /// Appends a row for each figure of the canaries, if any of the runs had canaries.
@@ -136,6 +169,7 @@ fn add_availability_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
             key: title.clone(),
             title,
             cells: cells.collect(),
+            is_shown: true,
         });
     }
 }
@@ -161,6 +195,7 @@ fn add_check_rows(runs: &[RunData], rows: &mut Vec<ComparisonRow>) {
             cells: cells
                 .map(|cell| cell.unwrap_or_else(|| "–".to_owned()))
                 .collect(),
+            is_shown: true,
         });
     };
 
@@ -207,31 +242,13 @@ fn is_failure(key: &str, run: &RunRecord) -> bool {
         || failed.any(|check| check_row_key(&check.rule) == key)
 }
 
-fn load_cell_text(data: &RunData, of: impl Fn(&LoadRecord) -> String) -> String {
-    data.run.workload().map_or("–".to_owned(), of)
-}
+/// Formats a quantile of the outages' lengths, if there was an outage.
+fn outage_quantile(account: &Account, percent: usize) -> Option<String> {
+    let mut lengths_us = account.outage_lengths_us();
+    lengths_us.sort_unstable();
 
-/// Returns the sorted durations of the elections that produced a leader, except the initial one.
-fn election_times(timeline: &RunTimeline) -> Vec<u64> {
-    let mut times: Vec<u64> = timeline
-        .elections
-        .iter()
-        .filter_map(|election| match election.end {
-            ElectionOutcome::Won { at_us, .. } => Some(at_us.saturating_sub(election.origin_us())),
-            _ => None,
-        })
-        .skip(1)
-        // An election whose start was not observed has no duration.
-        .filter(|us| *us > 0)
-        .collect();
-    times.sort_unstable();
-    times
-}
-
-fn quantile(times: Vec<u64>, percent: usize) -> String {
-    let rank = (times.len() * percent).div_ceil(100);
-    let time = times.get(rank.saturating_sub(1));
-    time.map_or("–".to_owned(), |us| format_duration(*us))
+    let rank = (lengths_us.len() * percent).div_ceil(100);
+    Some(format_duration(*lengths_us.get(rank.checked_sub(1)?)?))
 }
 
 /// Renders the HTML comparison of several runs.
@@ -267,7 +284,7 @@ pub(crate) fn compare(runs: &[RunData]) -> String {
     page.element("h2", &[], "Differences");
     let heads = std::iter::once("").chain(titles.iter().map(String::as_str));
     let mut table = Table::begin(&mut page, "compare", heads);
-    for row in rows(runs, &timelines) {
+    for row in rows(runs).into_iter().filter(|row| row.is_shown) {
         let differs = row.cells.iter().any(|cell| *cell != row.cells[0]);
         table
             .row(if differs { "" } else { "same" })

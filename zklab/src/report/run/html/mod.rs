@@ -2,7 +2,7 @@
 //! readable without JavaScript.
 //!
 //! The sections follow the order of a reader's questions: the verdict and its evidence, the
-//! account, the timeline, the elections, the steps, the metrics and the environment.
+//! chart, the costs of the faults, the elections, the steps, the metrics and the environment.
 
 mod account;
 mod applications;
@@ -60,34 +60,21 @@ pub(crate) fn page_at_epoch(run_dir: &RunData, epoch: Option<i64>) -> String {
     let analysis = RootCause::of(run_dir, &timeline);
     verdict::header(&mut page, run_dir, &analysis);
     verdict::verdict_section(&mut page, run_dir, &timeline, &witness, &analysis);
-    if let Some(whole) = run
-        .account
-        .as_ref()
-        .filter(|_| !verdict::starts_with_account(run))
-    {
-        page.open("section", &[("id", &"account")]);
-        page.element("h2", &[], "What happened");
-        account::write(&mut page, whole);
-        page.close("section");
-    }
-    let owners = OwnerHistory::all_of(run_dir, timeline.end_us);
-    owners::section(&mut page, &owners, &timeline);
-    applications::section(&mut page, run_dir);
-
-    if has_only_command_failed(run) && owners.is_empty() {
-        tables::steps(&mut page, run_dir);
-        tables::environment(&mut page, run_dir);
-        end(&mut page);
-        return page.finish();
-    }
 
     // A run that was interrupted early may have no data to draw.
+    let owners = OwnerHistory::all_of(run_dir, timeline.end_us);
     if !timeline.lanes.is_empty() || !run_dir.load.is_empty() {
         page.open("section", &[("id", &"timeline")]);
         page.element("h2", &[], "Timeline");
         timeline::draw(&mut page, run_dir, &timeline, &witness, &owners);
         page.close("section");
     }
+
+    if let Some(account) = &run.account {
+        account::section(&mut page, account);
+    }
+    owners::section(&mut page, &owners, &timeline);
+    applications::section(&mut page, run_dir);
 
     let focus = match (epoch, witness.last().and_then(|offender| offender.from_us)) {
         (Some(epoch), _) => ElectionFocus::Epoch(epoch),
@@ -100,9 +87,11 @@ pub(crate) fn page_at_epoch(run_dir: &RunData, epoch: Option<i64>) -> String {
     diagram::elections_section(&mut page, &run_dir.events, &timeline, focus, may_jump);
 
     tables::steps(&mut page, run_dir);
-    tables::expectations(&mut page, run_dir);
-    tables::checks(&mut page, run_dir);
-    tables::write_workload_stats(&mut page, run_dir);
+    if !has_only_command_failed(run) {
+        tables::expectations(&mut page, run_dir);
+        tables::checks(&mut page, run_dir);
+        tables::write_workload_stats(&mut page, run_dir);
+    }
     tables::environment(&mut page, run_dir);
     end(&mut page);
     page.finish()

@@ -18,6 +18,14 @@ const COLUMNS_MAX: u64 = 400;
 /// Minimum time without an acknowledged write that is marked as a write pause.
 const GAP_MIN_US: u64 = 50_000;
 const GAPS_MAX: usize = 12;
+
+/// Returns the write pauses that the chart marks. They stand in for waits that were not measured.
+fn write_gaps(run_dir: &RunData) -> Vec<WriteGap> {
+    match &run_dir.run.account {
+        Some(account) if account.has_measured_clients() => Vec::new(),
+        _ => run_dir.longest_write_gaps(GAP_MIN_US, GAPS_MAX),
+    }
+}
 const OPS_HEIGHT: f64 = 72.0;
 const LATENCY_HEIGHT: f64 = 84.0;
 const LAG_HEIGHT: f64 = 46.0;
@@ -71,7 +79,7 @@ impl<'s> Plots<'s> {
         Self {
             columns,
             column_duration_us: width_us,
-            gaps: run_dir.longest_write_gaps(GAP_MIN_US, GAPS_MAX),
+            gaps: write_gaps(run_dir),
             lags: &[],
             stalls: &[],
             has_latency: false,

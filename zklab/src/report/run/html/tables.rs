@@ -1,6 +1,7 @@
 //! Tables of the HTML report: steps, expectations, checks, workload and environment.
 
 use zklab_base::time_text::{format_exact_offset, format_ms};
+use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::read::RunData;
 use zklab_scenario::artifacts::record::{CheckStatus, Verdict};
 
@@ -105,6 +106,10 @@ pub(super) fn checks(page: &mut Markup, run_dir: &RunData) {
             });
         }
         table.end();
+
+        if let Some(text) = Omission::describe_beyond(&run_dir.run.omissions, "", true) {
+            page.element("p", &[("class", &"note")], text);
+        }
     });
 }
 

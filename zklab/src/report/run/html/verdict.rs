@@ -1,20 +1,21 @@
 //! The first section of the report: the verdict, its evidence, and how to reproduce it.
 
+use anstream::adapter::strip_str;
 use zklab_base::event::{LabEvent, LabEventKind, sync_mode_name};
 use zklab_base::time_text::{format_duration, format_exact_offset, format_ms};
 use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::read::RunData;
-use zklab_scenario::artifacts::record::{CheckStatus, RunRecord, Verdict};
+use zklab_scenario::artifacts::record::{CheckStatus, Verdict};
 
 use super::{account, root_cause, violations};
 use crate::output::markup::Markup;
 use crate::output::page::Table;
-use crate::output::text::{capitalize, format_count};
-use crate::report::account::FailureAccount;
+use crate::output::text::capitalize;
 use crate::report::analysis::root_cause::RootCause;
 use crate::report::analysis::timeline::RunTimeline;
 use crate::report::analysis::witness::WitnessEntry;
 use crate::report::analysis::{rule_text, time_text};
+use crate::report::case_account::{CaseAccount, traffic_warnings};
 
 /// How long before the first witness operation events are listed as possible causes.
 const LOOKBACK_US: u64 = 1_500_000;
@@ -79,17 +80,28 @@ pub(super) fn verdict_section(
     let class = format!("card {}", run.verdict);
     page.open("section", &[("id", &"verdict"), ("class", &class)]);
 
-    if run.verdict == Verdict::Pass {
-        page.element("p", &[], pass_summary(run_dir));
-        warn_incomplete(page, run_dir);
-    } else if run.is_live() {
-        page.element("p", &[], format!("{}.", capitalize(&run.message)));
-    } else {
+    let has_failed = run.verdict != Verdict::Pass && !run.is_live();
+    if has_failed {
         page.element("h2", &[], heading(run.verdict));
         message(page, run_dir);
-        if let Some(failure) = FailureAccount::of(run) {
-            account::write_failure(page, &failure);
-        }
+    }
+
+    let case = CaseAccount::of(run);
+    if let Some(case) = &case {
+        account::write_summary(page, case);
+        account::write_failure(page, case);
+    }
+    if run.is_live() {
+        labeled_paragraph(page, "Now", &run.message);
+    }
+    if let Some(settings) = case.and_then(|case| case.account.describe_settings()) {
+        page.element("p", &[("class", &"note")], capitalize(&settings));
+    }
+
+    if run.verdict == Verdict::Pass {
+        page.element("p", &[("class", &"note")], pass_summary(run_dir));
+        warn_incomplete(page, run_dir);
+    } else if has_failed {
         warn_incomplete(page, run_dir);
 
         if let Some(meaning) = rule_text::describe_rule(run.root_rule()) {
@@ -115,37 +127,41 @@ pub(super) fn verdict_section(
         }
     }
 
-    if let Some(whole) = run.account.as_ref().filter(|_| starts_with_account(run)) {
-        account::write(page, whole);
-    }
-    if let Some(recovery) = &run.recovery {
-        page.element("p", &[], capitalize(&format!("{recovery}.")));
-    }
     // The summary of a pass does not have the verdict's message.
     let shown = if run.verdict == Verdict::Pass {
         ""
     } else {
         &run.message
     };
-    if let Some(text) = Omission::describe_beyond(&run.omissions, shown) {
+    if let Some(text) = Omission::describe_beyond(&run.omissions, shown, false) {
         labeled_paragraph(page, "Omitted", &text);
     }
     write_reproduce_commands(page, run_dir);
     page.close("section");
 }
 
-/// Returns true if the first section has the whole account, because no failure comes first.
-pub(super) fn starts_with_account(run: &RunRecord) -> bool {
-    run.verdict == Verdict::Pass || run.is_live()
+/// Writes the user's programs that failed, with their last output and the warnings about their traffic.
+fn failed_programs(page: &mut Markup, run_dir: &RunData) {
+    for program in run_dir.run.failed_programs() {
+        let text = capitalize(&rule_text::describe_program(program));
+        page.element("p", &[("class", &"message")], text);
+        if !program.tail.is_empty() {
+            let output = strip_str(&program.tail.join("\n")).to_string();
+            page.element("pre", &[("class", &"output")], output);
+        }
+    }
+
+    for warning in traffic_warnings(&run_dir.run, &run_dir.dir) {
+        page.element("p", &[("class", &"alert")], capitalize(&warning));
+    }
 }
 
-/// Writes the verdict's message and the missed expectations.
+/// Writes the verdict's message, the failed programs and the missed expectations.
 fn message(page: &mut Markup, run_dir: &RunData) {
     let run = &run_dir.run;
-    let missed = run.expects.iter().filter(|expect| !expect.ok);
-    let missed: Vec<String> = missed.map(rule_text::describe_missed).collect();
+    let missed = Vec::from_iter(run.missed_limits().map(rule_text::describe_missed));
     // The verdict's message would only repeat the missed expectations.
-    let has_all = run.verdict.is_miss() && !missed.is_empty();
+    let has_all = run.verdict.is_miss() && run.expects.iter().any(|expect| !expect.ok);
 
     // The check that is shown first may differ from the one that the verdict names.
     let check = run
@@ -159,6 +175,8 @@ fn message(page: &mut Markup, run_dir: &RunData) {
     if !summary.is_empty() && !has_all {
         page.element("p", &[("class", &"message")], capitalize(&summary));
     }
+
+    failed_programs(page, run_dir);
 
     if run.verdict == Verdict::Inconclusive {
         return;
@@ -216,18 +234,8 @@ fn pass_summary(run_dir: &RunData) -> String {
             "expectations were met",
         ),
     ];
-    if let Some(load) = run.workload() {
-        parts.push(format!(
-            "the clients ran {} operations",
-            format_count(load.ops)
-        ));
-        if let Some(pause_ms) = load.write_pause_ms() {
-            parts.push(format!(
-                "the longest write pause was {}",
-                format_ms(pause_ms)
-            ));
-        }
-    }
+    let pause = run.load.write_pause_ms().map(format_ms);
+    parts.extend(pause.map(|pause| format!("the longest write pause was {pause}")));
 
     parts.retain(|part| !part.is_empty());
     format!("{}.", capitalize(&parts.join("; ")))

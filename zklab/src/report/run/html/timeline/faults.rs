@@ -23,15 +23,27 @@ fn label_fits_in_bar(fault: &FaultSpan, scale: &TimeScale) -> bool {
     scale.width((fault.from_us, fault.to_us)) >= text_width(&fault.short_name())
 }
 
+/// Returns the interval of a fault's label: its bar, or the space after the bar if the label is wider.
+/// A label that would cross the right edge precedes the bar instead, as far as there is space.
+fn label_span(fault: &FaultSpan, scale: &TimeScale) -> (u64, u64) {
+    let width = text_width(&fault.short_name()) + 4.0;
+    if label_fits_in_bar(fault, scale) {
+        (fault.from_us, fault.to_us)
+    } else if scale.x(fault.to_us) + width <= scale.x(u64::MAX) {
+        (fault.to_us, scale.time_beside_us(fault.to_us, width))
+    } else {
+        let end_us = fault.from_us.max(scale.time_beside_us(0, width));
+        (scale.time_beside_us(end_us, -width), end_us)
+    }
+}
+
 impl FaultRows {
     pub(super) fn of(faults: &[FaultSpan], scale: &TimeScale, top: f64) -> Self {
         let mut ends: Vec<f64> = Vec::new();
         let rows = faults.iter().map(|fault| {
-            let begin = scale.x(fault.from_us);
-            let mut end = scale.x(fault.to_us).max(begin + 1.5);
-            if !label_fits_in_bar(fault, scale) {
-                end += text_width(&fault.short_name()) + 4.0;
-            }
+            let (label_from_us, label_to_us) = label_span(fault, scale);
+            let begin = scale.x(fault.from_us.min(label_from_us));
+            let end = scale.x(label_to_us).max(begin + 1.5);
             let free = ends.iter().position(|end| *end <= begin);
             let row = free.unwrap_or(ends.len()).min(ROWS_MAX - 1);
             if row == ends.len() {
@@ -65,16 +77,7 @@ impl FaultRows {
             if row + 1 == ROWS_MAX {
                 continue;
             }
-            // A label that is wider than its bar goes to the right of it.
-            let times = if label_fits_in_bar(fault, &canvas.scale) {
-                (fault.from_us, fault.to_us)
-            } else {
-                let width = text_width(&fault.short_name()) + 4.0;
-                (
-                    fault.to_us,
-                    canvas.scale.time_right_of_us(fault.to_us, width),
-                )
-            };
+            let times = label_span(fault, &canvas.scale);
             canvas.draw_interval_label(("onpage", &fault.short_name()), times, y + 11.0);
         }
     }
@@ -150,5 +153,20 @@ mod tests {
         let late = fault("pause n1", 560_000, 900_000);
         let packed = FaultRows::of(&[long, short, next, late], scale, 0.0);
         assert_eq!(packed.row_of_fault, [0, 0, 1, 0]);
+    }
+
+    #[test]
+    fn label_has_its_width_wherever_the_fault_is() {
+        let scale = &TimeScale::shortened(1_000_000, Vec::new());
+        for from_us in (0..1_000_000).step_by(1_000) {
+            let fault = FaultSpan {
+                text: "isolate leader (n3)".to_owned(),
+                from_us,
+                to_us: from_us + 1_000,
+                ..test_fault_span()
+            };
+            let width = scale.width(label_span(&fault, scale));
+            assert!(width >= text_width(&fault.short_name()), "{from_us}");
+        }
     }
 }

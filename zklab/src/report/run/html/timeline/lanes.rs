@@ -49,10 +49,16 @@ pub(super) fn waits(canvas: &mut Canvas, timeline: &RunTimeline, lane: &Timeline
     let waits = (timeline.waits.iter()).filter(|wait| wait.node.to_string() == lane.node);
     canvas.in_zoomable_group(|chart, scale| {
         for wait in waits {
+            let client = if wait.client.is_empty() {
+                "a client"
+            } else {
+                &wait.client
+            };
             let title = format_args!(
-                "a client of {} waited {}, from {}",
-                lane.node,
+                "{client} waited {}{} on {}, from {}",
+                if wait.is_lower_bound { "at least " } else { "" },
                 format_duration(wait.length_us()),
+                lane.node,
                 format_exact_offset(wait.from_us)
             );
             let place = (y + HEIGHT - WAIT_HEIGHT, WAIT_HEIGHT);

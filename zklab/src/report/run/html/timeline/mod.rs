@@ -109,15 +109,15 @@ pub(super) fn draw(
     let plots = Plots::new(run_dir, timeline, scale.length_us, plots_y);
     let height = plots.end() + 6.0;
 
-    if timeline.begin_us > 0 {
+    let is_cut_short = run_dir.run.is_live() && timeline.end_us < timeline.account.end_us;
+    if timeline.begin_us > 0 || is_cut_short {
         let note = format!(
-            "The timeline and the elections below start at {}. `zklab report --html` takes longer, and draws all that the lab has kept.",
-            format_offset(timeline.begin_us)
+            "The chart and the elections show {} to {}. `zklab report --html` takes longer, and draws all that the lab has kept.",
+            format_offset(timeline.begin_us),
+            format_offset(timeline.end_us.min(timeline.account.end_us)),
         );
         page.element("p", &[("class", &"note")], note);
     }
-    legend(page, &[timeline], !timeline.elections.is_empty());
-    write_zoom_controls(page);
 
     let mut canvas = Canvas::new(scale.clone(), height);
     draw_run(&mut canvas, timeline, &layout, height);
@@ -130,6 +130,8 @@ pub(super) fn draw(
         page,
         "Node states over time, with faults, elections and charts",
     );
+    write_zoom_controls(page);
+    legend(page, &[timeline], !timeline.elections.is_empty());
     embed_cursor_data(page, timeline, &scale, &plots, witness);
 }
 
