@@ -26,6 +26,7 @@ use self::run::{
 };
 use crate::context::Context;
 use crate::output::{Printer, format_uptime};
+use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::record::{RunRecord, Verdict};
 
 /// Default file name of a comparison report.
@@ -334,6 +335,9 @@ fn print_run_account(out: &Printer, data: &RunData) {
     }
     out.line(&case.terminal_lines(out, 0, true).join("\n"));
     account::print_notes(out, case.account, RowStyle::of_terminal(out, run));
+    if let Some(text) = Omission::describe_beyond(&run.omissions, "", out.verbose) {
+        out.sentence(&text, 2);
+    }
 }
 
 fn compare_runs(context: &Context, args: &ReportArgs) -> Result<Exit, LabError> {

@@ -1,6 +1,7 @@
 //! The record of a check that did not run.
 
 use serde::{Deserialize, Serialize};
+use zklab_net::traffic::count_noun;
 
 /// Check that did not run, or that ran only in part.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,7 +17,7 @@ pub struct Omission {
     pub is_required: bool,
     /// Whether the check never applies to a run with the user's programs. Only `-v` names such checks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_due_to_programs: bool,
+    pub is_due_to_programs: bool,
 }
 
 impl Omission {
@@ -81,11 +82,18 @@ impl Omission {
     }
 
     /// Describes the omissions that a verdict's `message` does not have, if there are any. Those that
-    /// are due to the user's programs count only if `is_verbose`.
+    /// are due to the user's programs are only counted, unless `is_verbose`.
     pub fn describe_beyond(omissions: &[Self], message: &str, is_verbose: bool) -> Option<String> {
-        let shown =
-            (omissions.iter()).filter(|omission| is_verbose || !omission.is_due_to_programs);
-        let mut clauses = Self::describe_all(shown);
+        let is_named = |omission: &&Self| is_verbose || !omission.is_due_to_programs;
+        let (named, counted): (Vec<_>, Vec<_>) = omissions.iter().partition(is_named);
+
+        let mut clauses = Self::describe_all(named);
+        if !counted.is_empty() {
+            let checks = count_noun(counted.len(), "check");
+            clauses.push(format!(
+                "{checks} omitted because your programs ran (see -v)"
+            ));
+        }
         clauses.retain(|clause| !message.contains(clause));
         (!clauses.is_empty()).then(|| clauses.join("; "))
     }

@@ -217,7 +217,7 @@ impl CaseEntry {
             lines.extend(case.account.describe_settings());
         }
 
-        lines.extend(Omission::describe_beyond(&run.omissions, "", true));
+        lines.extend(Omission::describe_beyond(&run.omissions, "", false));
         lines.extend(describe_attempts(&run.earlier_attempts));
 
         if run.verdict != Verdict::Pass {

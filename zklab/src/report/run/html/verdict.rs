@@ -133,7 +133,9 @@ pub(super) fn verdict_section(
     } else {
         &run.message
     };
-    if let Some(text) = Omission::describe_beyond(&run.omissions, shown, false) {
+    let mut omissions = run.omissions.clone();
+    omissions.retain(|omission| !omission.is_due_to_programs);
+    if let Some(text) = Omission::describe_beyond(&omissions, shown, true) {
         labeled_paragraph(page, "Omitted", &text);
     }
     write_reproduce_commands(page, run_dir);
