@@ -235,6 +235,11 @@ pub enum Timing {
     },
     /// A count of session timeouts.
     Sessions,
+    /// A count of the sessions that the user's programs have lost.
+    AppSessions {
+        /// The number of sessions above the maximum.
+        extra: u64,
+    },
     /// A count of elections, which the servers' timeouts trigger.
     Elections {
         /// The number of elections above the maximum.

@@ -203,7 +203,9 @@ pub(crate) static LIMITS: &[Limit] = &[
         kind: LimitKind::Count {
             is_minimum: false,
             measure: |run| run.app_sessions_lost,
-            timing: |_, _| Timing::Sessions,
+            timing: |most, got| Timing::AppSessions {
+                extra: got.saturating_sub(most),
+            },
         },
         writers: WriterEffect::None,
         scales_with_tick: false,

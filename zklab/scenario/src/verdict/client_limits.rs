@@ -51,7 +51,8 @@ pub(super) fn note_uncounted_losses(account: &Account, limits: &Expectations) ->
     ))
 }
 
-fn app_losses(account: &Account) -> impl Iterator<Item = &LostSession> {
+/// Returns the sessions that the applications and the user's commands have lost.
+pub(super) fn app_losses(account: &Account) -> impl Iterator<Item = &LostSession> {
     (account.lost_sessions.iter()).filter(|loss| loss.client != WORKLOAD_CLIENT)
 }
 

@@ -4,6 +4,7 @@ use zklab_account::join_names;
 use zklab_ensemble::fault::amount::Unit;
 
 use super::availability::has_unsound_links;
+use super::client_limits::app_losses;
 use super::figures::RunFigures;
 use super::findings::Excuse;
 use super::outages::OutageRules;
@@ -87,6 +88,9 @@ fn blame_host(
             .min(final_heal_us)..facts.end_us,
         long_write_pauses,
         session_timeout_us: facts.setup.session_timeout_us,
+        app_silences: Vec::from_iter(
+            app_losses(&figures.account).map(|loss| loss.from_us..loss.to_us),
+        ),
         leader_timeout_us: rules.allowed.leader_timeout_us,
     };
     if !facts

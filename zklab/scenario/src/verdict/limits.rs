@@ -157,7 +157,7 @@ fn is_missed_for_good(result: &ExpectationResult, facts: &RunFacts) -> bool {
             Timing::Duration { got_us, .. } => got_us.is_some(),
             // The canaries' figures, which this limit would refer to, are lost.
             Timing::Sessions => facts.setup.canary_timeouts_us.is_empty(),
-            Timing::Elections { extra } => extra > 0,
+            Timing::AppSessions { extra } | Timing::Elections { extra } => extra > 0,
             Timing::Operations { .. } => false,
             // The interrupt of `zklab test` also ends its commands.
             Timing::Unmeasured => !facts.setup.has_test_command,

@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use zklab_account::length_us;
 use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_ensemble::observe::stall::LostTime;
 
@@ -22,6 +23,8 @@ pub(crate) struct HostDelays {
     /// The start of each election that replaced a running leader.
     pub(crate) election_times_us: Vec<u64>,
     pub(crate) session_timeout_us: u64,
+    /// For each session that a program of the user has lost, the silence that has ended it.
+    pub(crate) app_silences: Vec<Range<u64>>,
     /// Silence after which the followers give up their leader.
     pub(crate) leader_timeout_us: u64,
 }
@@ -42,6 +45,14 @@ impl HostDelays {
                 got_us,
             } => self.explain_duration(during, limit_us, got_us?),
             Timing::Sessions => self.explain_timeout(&self.workload, self.session_timeout_us),
+            Timing::AppSessions { extra } => {
+                let explain =
+                    |silence: &Range<u64>| self.explain_timeout(silence, length_us(silence));
+                most_if_enough(
+                    self.app_silences.iter().filter_map(explain).collect(),
+                    extra,
+                )
+            }
             Timing::Elections { extra } => self.explain_elections(extra),
             // Steps wait and retry, so a stall makes one fail only by changing the servers' roles.
             Timing::Unmeasured => self.explain_timeout(&self.workload, self.leader_timeout_us),
@@ -78,9 +89,10 @@ impl HostDelays {
         let explain = |at_us: &u64| {
             self.explain_timeout(&(at_us.saturating_sub(timeout_us)..*at_us), timeout_us)
         };
-        let lost_us = Vec::from_iter(self.election_times_us.iter().filter_map(explain));
-        let is_explained = (1..=lost_us.len() as u64).contains(&extra);
-        lost_us.into_iter().max().filter(|_| is_explained)
+        most_if_enough(
+            self.election_times_us.iter().filter_map(explain).collect(),
+            extra,
+        )
     }
 
     /// Returns the time lost during `period` if it could trigger a timeout. The margin is a third
@@ -95,6 +107,13 @@ impl HostDelays {
             .max()
             .unwrap_or(0)
     }
+}
+
+/// Returns the largest of the lost times that each explain one event, if they explain at least `extra`
+/// events and that is not 0.
+fn most_if_enough(lost_us: Vec<u64>, extra: u64) -> Option<u64> {
+    let is_explained = (1..=lost_us.len() as u64).contains(&extra);
+    lost_us.into_iter().max().filter(|_| is_explained)
 }
 
 /// Returns the start of each election during `period` that a timeout can have caused, because the
@@ -136,6 +155,7 @@ mod tests {
             long_write_pauses: Vec::new(),
             election_times_us: vec![5_100, 9_000],
             session_timeout_us: 3_000,
+            app_silences: vec![1_000..1_600, 6_000..9_000],
             leader_timeout_us: 900,
         }
     }
@@ -145,6 +165,21 @@ mod tests {
             during,
             limit_us: 1_000,
             got_us,
+        }
+    }
+
+    #[test]
+    fn stall_explains_only_the_applications_sessions_whose_own_silence_it_fills_by_a_third() {
+        for (stall, extra, lost_us) in [
+            ((1_500, 200), 1, Some(200)),
+            ((1_500, 199), 1, None),
+            ((1_500, 200), 2, None),
+            ((5_000, 2_000), 1, None),
+        ] {
+            assert_eq!(
+                delays(&[stall]).explain(Timing::AppSessions { extra }),
+                lost_us
+            );
         }
     }
 
