@@ -1,8 +1,9 @@
 //! Benchmarks the history checker, by default on 1,000,000 operations: `cargo run --release -p
-//! zklab --example check_bench [OPERATIONS]`.
+//! zklab --example check_bench [OPERATIONS [CLIENTS [PERCENT]]]`.
 //!
-//! Writes a valid history of 8 clients and 16 registers to a temporary file, reads and checks it as
-//! `zklab check` does, and prints the elapsed time and the peak memory use.
+//! Writes a valid history of 16 registers to a temporary file, reads and checks it as `zklab check`
+//! does, and prints the elapsed time and the peak memory use. By default there are 8 clients.
+//! PERCENT of the `setData` requests get no response, and half of those take effect.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -14,12 +15,16 @@ use zklab::check::{Rule, check_history};
 use zklab::history::{History, HistoryLine, OpKind, OpLine, Outcome};
 
 fn main() {
-    let count: u32 = std::env::args().nth(1).map_or(1_000_000, |text| {
-        text.parse().expect("OPERATIONS must be a number")
-    });
+    let argument = |index, default| {
+        let text = std::env::args().nth(index);
+        text.map_or(default, |text| {
+            text.parse().expect("the arguments must be numbers")
+        })
+    };
+    let count = argument(1, 1_000_000);
     let path =
         std::env::temp_dir().join(format!("zklab-check-bench-{}.ndjson", std::process::id()));
-    let text = valid_history(count);
+    let text = valid_history(count, argument(2, 8), argument(3, 0));
     fs::write(&path, &text).expect("the temporary directory is writable");
     let bytes = text.len();
     drop(text);
@@ -48,7 +53,7 @@ fn main() {
 
 /// Generates a valid history of 50 % reads and 50 % writes. Every 100th operation creates a
 /// sequential znode.
-fn valid_history(count: u32) -> String {
+fn valid_history(count: u32, clients: u32, lost_percent: u32) -> String {
     let mut prng = Prng::new(1);
     let mut text = String::from(
         "{\"k\":\"history\",\"v\":1,\"lab\":\"bench\",\"start_us\":0,\"root\":\"/load\"}\n",
@@ -58,9 +63,9 @@ fn valid_history(count: u32) -> String {
         .collect();
     let mut state = [(0_i64, 0_i64, -1_i32, 0_u32); 16];
     let (mut zxid, mut sequence) = (0_i64, 0);
-    let mut frames = [0_u32; 8];
+    let mut frames = vec![0_u32; clients as usize];
     for id in 1..=count {
-        let client = prng.below(8);
+        let client = prng.below(clients.into());
         let at = usize::try_from(prng.below(16)).expect("below 16");
         let (czxid, mzxid, version, value) = &mut state[at];
         let kind = match (*version, prng.below(2)) {
@@ -70,6 +75,7 @@ fn valid_history(count: u32) -> String {
         };
         let mut line = OpLine::new(kind);
         let mut created = String::new();
+        let is_lost = kind == OpKind::Set && prng.below(100) < lost_percent.into();
         line.path = Some(registers[at].as_str());
         if id % 100 == 99 {
             line.kind = OpKind::Create;
@@ -81,6 +87,8 @@ fn valid_history(count: u32) -> String {
                 (Some("/load-0000000000/s/q-"), Some(created.as_str()), id);
         } else if kind == OpKind::Get {
             line.value = *value;
+        } else if is_lost && prng.one_in(2) {
+            line.value = id;
         } else {
             zxid += 1;
             (*mzxid, *version, *value) = (zxid, *version + 1, id);
@@ -92,15 +100,19 @@ fn valid_history(count: u32) -> String {
         if !line.sequential && kind != OpKind::Create {
             (line.version, line.czxid, line.mzxid) = (*version, Zxid(*czxid), Zxid(*mzxid));
         }
-        let frame = &mut frames[usize::try_from(client).expect("below 8")];
+        let frame = &mut frames[usize::try_from(client).expect("below CLIENTS")];
         *frame += 1;
         (line.id, line.xid, line.pos, line.conn) = (id, id.cast_signed(), *frame, 1);
         (line.client, line.session) = (
-            u32::try_from(client).expect("below 8"),
+            u32::try_from(client).expect("below CLIENTS"),
             SessionId(0x100_0000_0000_0000 + client.cast_signed()),
         );
         (line.t0, line.t1) = (u64::from(id) * 10, u64::from(id) * 10 + 9);
         (line.zxid, line.outcome) = (Zxid(zxid), Outcome::Ok);
+        if is_lost && !line.sequential {
+            line.outcome = Outcome::Unknown;
+            (line.version, line.czxid, line.mzxid) = (-1, Zxid::ZERO, Zxid::ZERO);
+        }
         HistoryLine::Op(line).encode(&mut text);
     }
     text

@@ -5,6 +5,8 @@
 //! no response reflects a write that was sent after it arrived; and the session's next write has a
 //! greater zxid.
 
+use std::sync::OnceLock;
+
 use zkd_proto::ids::Zxid;
 
 use crate::SessionOps;
@@ -20,6 +22,8 @@ pub(crate) struct ZxidBounds {
     spans: Vec<ZxidSpan>,
     /// For each write: its response time, and the greatest zxid that was acknowledged by then.
     acknowledged_by_time: Vec<(u64, Zxid)>,
+    /// Computed on first use.
+    writes_by_send_time: OnceLock<WritesBySendTime>,
 }
 
 /// Inclusive range of zxids.
@@ -42,7 +46,8 @@ fn max_stat_zxid(op: &Op) -> Zxid {
     }
 }
 
-fn is_ordered_write(op: &Op) -> bool {
+/// Returns true for a write whose response has the zxid of its transaction.
+pub(crate) fn is_ordered_write(op: &Op) -> bool {
     op.zxid > Zxid::ZERO
         && op.kind.is_write()
         && (op.outcome == Outcome::Ok || op.failed_with_error_txn())
@@ -109,7 +114,16 @@ impl ZxidBounds {
         Self {
             spans,
             acknowledged_by_time: acknowledged_by_time(history),
+            writes_by_send_time: writes.into(),
         }
+    }
+
+    /// Returns the greatest zxid that a client can have seen by the given time.
+    pub(crate) fn max_visible_at(&self, history: &History, time: u64) -> Zxid {
+        let writes = self
+            .writes_by_send_time
+            .get_or_init(|| WritesBySendTime::new(history));
+        writes.max_visible_at(time)
     }
 
     /// Returns the range of zxids whose state may have caused the rejection of a write. Unlike a
@@ -143,6 +157,7 @@ impl ZxidBounds {
 }
 
 /// Index of writes by send time, which bounds the zxid that a client can have seen at a given time.
+#[derive(Debug)]
 struct WritesBySendTime {
     /// For each write: its send time, and the zxid just before the smallest zxid of this write and
     /// all writes sent later.

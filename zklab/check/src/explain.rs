@@ -25,6 +25,13 @@ pub(crate) fn format_op(history: &History, op: &Op) -> String {
     text
 }
 
+/// Formats only the request of an operation, for example `op 88  setacl /t/0/a if version 1`.
+pub(crate) fn format_write(history: &History, op: &Op) -> String {
+    let mut text = format!("op {}  ", op.id);
+    format_request(history, op, &mut text);
+    text
+}
+
 fn format_request(history: &History, op: &Op, text: &mut String) {
     let mut push = |arguments: std::fmt::Arguments<'_>| {
         let _ = text.write_fmt(arguments);
@@ -50,9 +57,20 @@ fn format_request(history: &History, op: &Op, text: &mut String) {
                 part.kind.as_str(),
                 history.path_text(part.path)
             ));
+            if part.expected != -1 {
+                push(format_args!(" if version {}", part.expected));
+            }
         }
     }
 
+    if let Some(acl) = history
+        .details_of(op)
+        .znode
+        .acl
+        .filter(|_| op.kind.is_write())
+    {
+        push(format_args!(" {acl}"));
+    }
     if op.rel != Zxid::ZERO {
         push(format_args!(" after {}", op.rel));
     }

@@ -1,10 +1,11 @@
-//! History checker, with one module per rule. In addition, `logs` compares the servers' transaction
-//! logs and `trees` compares their data trees.
+//! History checker. In addition, `logs` compares the servers' transaction logs and `trees` compares
+//! their data trees.
 //!
 //! The checker does not search for a linearization. Every response carries the zxid of the state
-//! that it was served from, so the total order is known and each rule is one pass over sorted
-//! operations. Only operations without a response are uncertain: one took effect if its value was
-//! read later, and otherwise both outcomes are allowed. If a client hides the zxid of a response,
+//! that it was served from, so the total order is known. `real_time`, `session` and `sync` check
+//! that order, and `replay` compares every response and watch event with one model of the data
+//! tree. Only operations without a response are uncertain: one took effect if its value was read
+//! later, and otherwise both outcomes are allowed. If a client hides the zxid of a response,
 //! `bounds` computes the range of possible zxids, and a rule counts as violated only if it is
 //! violated for the whole range.
 //!
@@ -14,35 +15,24 @@
 //! This is an internal crate of zklab. ARCHITECTURE.md shows its place among the others.
 
 mod bounds;
-mod children;
-mod ephemerals;
 mod explain;
 pub mod history;
 pub mod logs;
-mod mutations;
-mod parent_index;
-mod persistent_watches;
 mod real_time;
-mod sequences;
+mod replay;
 mod session;
-mod set_watches;
-mod state;
-mod stats;
 mod sync;
 #[cfg(test)]
 mod tests;
-mod timeline;
 pub mod trees;
-mod watches;
+mod writes;
 
-use std::num::NonZero;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::{fmt, thread};
 
 use zkd_proto::ids::Zxid;
 
 use self::bounds::ZxidBounds;
-use self::timeline::Timeline;
+use self::writes::WriteIndex;
 use crate::history::{History, OpIndex, OpKind, SessionIndex};
 
 /// Consistency guarantee of ZooKeeper that the checker verifies.
@@ -115,8 +105,18 @@ pub struct Violation {
     pub what: String,
     /// Ids of the operations that prove the violation, with the offending one last.
     pub witness: Vec<u32>,
-    /// Human-readable form of each operation in `witness`.
+    /// Human-readable form of each operation in `witness`, followed by the
+    /// [explanation](Self::explanation).
     pub lines: Vec<String>,
+}
+
+impl Violation {
+    /// Returns the lines that show the expected and the received result, the last writes of the
+    /// affected znode, and its writes without a response. A violation of an order has none.
+    #[must_use]
+    pub fn explanation(&self) -> &[String] {
+        self.lines.get(self.witness.len()..).unwrap_or_default()
+    }
 }
 
 /// Result of checking one rule.
@@ -196,10 +196,28 @@ impl<'h> Findings<'h> {
     /// Records a violation. `witness` lists the operations in causal order. The final state is not
     /// an operation, so it appears only in the description.
     fn report(&mut self, rule: Rule, describe: impl FnOnce() -> String, witness: &[OpIndex]) {
+        self.report_explained(rule, describe, witness, Vec::new());
+    }
+
+    /// Returns true if the next violation of this rule is reported in detail.
+    fn has_room_for(&self, rule: Rule) -> bool {
+        self.violation_counts[rule as usize] < REPORTED_PER_RULE_MAX
+    }
+
+    /// Like [`Self::report`], with the lines of [`Violation::explanation`].
+    fn report_explained(
+        &mut self,
+        rule: Rule,
+        describe: impl FnOnce() -> String,
+        witness: &[OpIndex],
+        explanation: Vec<String>,
+    ) {
+        let has_room = self.has_room_for(rule);
         self.violation_counts[rule as usize] += 1;
-        if self.violation_counts[rule as usize] > REPORTED_PER_RULE_MAX {
+        if !has_room {
             return;
         }
+
         let mut unique: Vec<OpIndex> = Vec::new();
         for op in witness {
             if !unique.contains(op) {
@@ -211,7 +229,10 @@ impl<'h> Findings<'h> {
             rule,
             what: describe(),
             witness: ops.clone().map(|op| op.id).collect(),
-            lines: ops.map(|op| explain::format_op(self.history, op)).collect(),
+            lines: ops
+                .map(|op| explain::format_op(self.history, op))
+                .chain(explanation)
+                .collect(),
         });
     }
 }
@@ -243,6 +264,10 @@ impl SessionOps {
         Self { ops }
     }
 
+    fn of(&self, session: SessionIndex) -> &[OpIndex] {
+        &self.ops[session.0 as usize]
+    }
+
     fn iter(&self) -> impl Iterator<Item = (SessionIndex, &[OpIndex])> {
         self.ops.iter().enumerate().map(|(index, ops)| {
             let index = u32::try_from(index).expect("a history has fewer than 2^32 sessions");
@@ -259,64 +284,31 @@ fn op_index(index: usize) -> OpIndex {
 struct CheckContext<'h> {
     sessions: &'h SessionOps,
     responses: &'h real_time::ResponseIndex,
-    timeline: &'h Timeline<'h>,
+    writes: &'h WriteIndex<'h>,
 }
 
-/// A pass over the history.
-type Pass = fn(&CheckContext<'_>, &mut Findings<'_>);
+/// Checks the order of the operations, which does not depend on the state of any znode.
+fn check_order<'h>(ctx: &CheckContext<'h>) -> Findings<'h> {
+    let mut findings = Findings::new(ctx.writes.history);
+    real_time::check(ctx.writes, ctx.responses, &mut findings);
+    session::check(ctx.sessions, ctx.writes, &mut findings);
+    session::check_moved_sessions(ctx.writes, &mut findings);
+    sync::check(ctx.sessions, ctx.writes, ctx.responses, &mut findings);
+    findings
+}
 
-/// All passes, in the order in which their findings are reported.
-const PASSES: [Pass; 9] = [
-    |ctx, findings| real_time::check(ctx.timeline, ctx.responses, findings),
-    |ctx, findings| state::check(ctx.timeline, findings),
-    |ctx, findings| stats::check(ctx.timeline, findings),
-    |ctx, findings| session::check(ctx.sessions, ctx.timeline, findings),
-    |ctx, findings| session::check_moved_sessions(ctx.timeline, findings),
-    |ctx, findings| sync::check(ctx.sessions, ctx.timeline, ctx.responses, findings),
-    |ctx, findings| watches::check(ctx.sessions, ctx.timeline, findings),
-    |ctx, findings| ephemerals::check(ctx.timeline, findings),
-    |ctx, findings| sequences::check(ctx.timeline, findings),
-];
+/// Checks the order and replays the history, in parallel.
+fn run_passes<'h>(ctx: &CheckContext<'h>) -> Findings<'h> {
+    thread::scope(|scope| {
+        let order = scope.spawn(|| check_order(ctx));
+        let mut of_replay = Findings::new(ctx.writes.history);
+        replay::check(ctx, &mut of_replay);
 
-/// Maximum number of checker threads. More would only wait for the longest pass.
-const THREADS_MAX: usize = 4;
-
-/// Runs all passes in parallel and merges their findings in the order of `PASSES`, so that the
-/// result does not depend on scheduling.
-fn run_passes<'h>(ctx: &CheckContext<'h>, history: &'h History) -> Findings<'h> {
-    let next = AtomicUsize::new(0);
-    let work = || {
-        let mut done = Vec::new();
-        // Start at the end of the list, so that the long passes run first and the short ones last.
-        while let Some(pass) = PASSES
-            .len()
-            .checked_sub(next.fetch_add(1, Ordering::Relaxed) + 1)
-        {
-            let mut findings = Findings::new(history);
-            PASSES[pass](ctx, &mut findings);
-            done.push((pass, findings));
-        }
-        done
-    };
-
-    let threads = thread::available_parallelism().map_or(1, NonZero::get);
-    let mut done = thread::scope(|scope| {
-        let workers: Vec<_> = (1..threads.min(THREADS_MAX))
-            .map(|_| scope.spawn(work))
-            .collect();
-        let mut done = work();
-        for worker in workers {
-            done.extend(join_or_panic(worker));
-        }
-        done
-    });
-
-    done.sort_by_key(|(pass, _)| *pass);
-    let mut all = Findings::new(history);
-    for (_, findings) in done {
-        all.merge(findings);
-    }
-    all
+        let mut all = join_or_panic(order);
+        all.merge(of_replay);
+        all.violations.sort_by_key(|violation| violation.rule);
+        all
+    })
 }
 
 /// Joins a thread and returns its result, propagating a panic.
@@ -333,7 +325,7 @@ fn join_or_panic<T>(thread: thread::ScopedJoinHandle<'_, T>) -> T {
 /// A client cannot tell the kind of its session, except that only a global one owns ephemerals.
 #[doc(hidden)]
 pub fn hide_local_session_close_zxids(history: &mut History) {
-    let is_global = ephemerals::global_sessions(history);
+    let is_global = replay::sessions::global_sessions(history);
     for op in &mut history.ops {
         if op.kind == OpKind::Close && !is_global[op.session.0 as usize] {
             op.zxid = Zxid::ZERO;
@@ -346,19 +338,18 @@ pub fn hide_local_session_close_zxids(history: &mut History) {
 pub fn check_history(history: &History, rules: &[Rule]) -> Verdict {
     let sessions = SessionOps::new(history);
     let bounds = ZxidBounds::new(history, &sessions);
-    let (responses, partial) = thread::scope(|scope| {
+    let (responses, writes) = thread::scope(|scope| {
         let responses = scope.spawn(|| real_time::ResponseIndex::new(history, &bounds));
-        let partial = Timeline::start(history, &bounds);
-        (join_or_panic(responses), partial)
+        let writes = WriteIndex::new(history, &bounds);
+        (join_or_panic(responses), writes)
     });
-    let timeline = partial.finish(&responses);
 
     let ctx = CheckContext {
         sessions: &sessions,
         responses: &responses,
-        timeline: &timeline,
+        writes: &writes,
     };
-    let findings = run_passes(&ctx, history);
+    let findings = run_passes(&ctx);
 
     let wanted = |rule: &Rule| rules.contains(rule);
     Verdict {

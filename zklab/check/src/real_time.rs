@@ -5,9 +5,9 @@
 
 use zkd_proto::ids::Zxid;
 
-use crate::bounds::ZxidBounds;
+use crate::bounds::{ZxidBounds, is_ordered_write};
 use crate::history::{History, OpIndex};
-use crate::timeline::Timeline;
+use crate::writes::WriteIndex;
 use crate::{Findings, Rule, op_index};
 
 /// Responses sorted by arrival time, each with the greatest zxid received so far.
@@ -44,20 +44,27 @@ impl ResponseIndex {
             responses
         };
 
-        let is_ordered = |op: &crate::history::Op| {
-            op.kind.is_write()
-                && op.zxid > Zxid::ZERO
-                && (op.outcome == crate::history::Outcome::Ok || op.failed_with_error_txn())
-        };
         Self {
             all: collect(&|_| true),
-            writes: collect(&is_ordered),
+            writes: collect(&is_ordered_write),
         }
     }
 
     /// Returns the greatest zxid that any client had received before `time`.
     pub(crate) fn max_zxid_before(&self, time: u64) -> Option<(Zxid, OpIndex)> {
         last_before(&self.all, time)
+    }
+
+    /// Returns a zxid that was committed before `time`, so that every later write has a greater one.
+    pub(crate) fn committed_before(&self, time: u64) -> Zxid {
+        self.max_zxid_before(time)
+            .map_or(Zxid::ZERO, |(zxid, _)| zxid)
+    }
+
+    /// Returns the time of the first response that shows `zxid` or a later one, or `u64::MAX`.
+    pub(crate) fn first_shown_us(&self, zxid: Zxid) -> u64 {
+        let earlier = self.all.partition_point(|(_, shown, _)| *shown < zxid);
+        self.all.get(earlier).map_or(u64::MAX, |(t1, ..)| *t1)
     }
 
     /// Returns the greatest zxid of a write whose response arrived before `time`.
@@ -72,22 +79,22 @@ fn last_before(responses: &[(u64, Zxid, OpIndex)], time: u64) -> Option<(Zxid, O
 }
 
 pub(crate) fn check(
-    timeline: &Timeline<'_>,
+    writes: &WriteIndex<'_>,
     responses: &ResponseIndex,
     findings: &mut Findings<'_>,
 ) {
-    let history = timeline.history;
-    let mut writes: Vec<(Zxid, OpIndex)> = Vec::new();
+    let history = writes.history;
+    let mut ordered: Vec<(Zxid, OpIndex)> = Vec::new();
     for (index, op) in history.ops.iter().enumerate() {
         if !op.kind.is_write() {
             continue;
         }
         let index = op_index(index);
-        let Some(zxid) = timeline.zxid_of(index) else {
+        let Some(zxid) = writes.zxid_of(index) else {
             continue;
         };
         findings.count_case(Rule::ZxidOrder);
-        writes.push((zxid, index));
+        ordered.push((zxid, index));
 
         if let Some((earlier, by)) = responses.max_zxid_before(op.t0)
             && earlier >= zxid
@@ -102,8 +109,8 @@ pub(crate) fn check(
         }
     }
 
-    writes.sort_unstable();
-    for pair in writes.windows(2).filter(|pair| pair[0].0 == pair[1].0) {
+    ordered.sort_unstable();
+    for pair in ordered.windows(2).filter(|pair| pair[0].0 == pair[1].0) {
         let what = || format!("two writes have the zxid {}", pair[0].0);
         findings.report(Rule::ZxidOrder, what, &[pair[0].1, pair[1].1]);
     }

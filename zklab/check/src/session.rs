@@ -4,10 +4,10 @@ use zkd_proto::ids::Zxid;
 
 use crate::bounds::has_no_zxid;
 use crate::history::{History, OpIndex, Outcome, PathId, SessionIndex};
-use crate::timeline::Timeline;
+use crate::writes::WriteIndex;
 use crate::{Findings, Rule, SessionOps, op_index};
 
-pub(crate) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
+pub(crate) fn check(sessions: &SessionOps, writes: &WriteIndex<'_>, findings: &mut Findings<'_>) {
     let history = findings.history;
     let mut seen = SeenVersions::new(history);
     for (session, ops) in sessions.iter() {
@@ -33,7 +33,7 @@ pub(crate) fn check(sessions: &SessionOps, timeline: &Timeline<'_>, findings: &m
             }
             previous = Some(index);
 
-            let to = timeline.max_zxid_of(index);
+            let to = writes.max_zxid_of(index);
             if to > Zxid::ZERO && to < newest.0 {
                 let what = || {
                     format!(
@@ -155,25 +155,25 @@ struct SessionWrite {
 /// Checks that a session's writes take effect in send order, including writes without a response.
 /// After a session has moved to another server, its requests that remain on the old server must be
 /// rejected.
-pub(crate) fn check_moved_sessions(timeline: &Timeline<'_>, findings: &mut Findings<'_>) {
-    let history = timeline.history;
+pub(crate) fn check_moved_sessions(writes: &WriteIndex<'_>, findings: &mut Findings<'_>) {
+    let history = writes.history;
     // Pairs of writes that both have a response are covered by `check`.
     let mut needs_check = vec![false; history.sessions.len()];
-    for index in timeline.applied_unanswered_writes() {
+    for index in writes.applied_unanswered_writes() {
         needs_check[history.ops[index.get()].session.0 as usize] = true;
     }
     if !needs_check.contains(&true) {
         return;
     }
 
-    let mut writes: Vec<SessionWrite> = Vec::new();
+    let mut ordered: Vec<SessionWrite> = Vec::new();
     for (index, op) in history.ops.iter().enumerate() {
         let index = op_index(index);
         if op.kind.is_write()
             && needs_check[op.session.0 as usize]
-            && let Some(zxid) = timeline.zxid_of(index)
+            && let Some(zxid) = writes.zxid_of(index)
         {
-            writes.push(SessionWrite {
+            ordered.push(SessionWrite {
                 session: op.session,
                 xid: op.xid,
                 zxid,
@@ -182,10 +182,10 @@ pub(crate) fn check_moved_sessions(timeline: &Timeline<'_>, findings: &mut Findi
         }
     }
     // Within a session, the xids give the send order.
-    writes.sort_unstable();
+    ordered.sort_unstable();
 
     let is_unanswered = |index: OpIndex| !history.ops[index.get()].has_response();
-    for session_writes in writes.chunk_by(|a, b| a.session == b.session) {
+    for session_writes in ordered.chunk_by(|a, b| a.session == b.session) {
         let mut newest: Option<(Zxid, OpIndex)> = None;
         for SessionWrite { zxid, index, .. } in session_writes.iter().copied() {
             if is_unanswered(index) {

@@ -9,7 +9,7 @@ use zkd_proto::ids::Zxid;
 
 use crate::history::{OpIndex, OpKind, Outcome};
 use crate::real_time::ResponseIndex;
-use crate::timeline::Timeline;
+use crate::writes::WriteIndex;
 use crate::{Findings, Rule, SessionOps};
 
 /// Zxid that the next read must reflect, with the write and the `sync` request that require it.
@@ -22,7 +22,7 @@ struct RequiredZxid {
 
 pub(crate) fn check(
     sessions: &SessionOps,
-    timeline: &Timeline<'_>,
+    writes: &WriteIndex<'_>,
     responses: &ResponseIndex,
     findings: &mut Findings<'_>,
 ) {
@@ -53,11 +53,11 @@ pub(crate) fn check(
             }
 
             findings.count_case(Rule::Sync);
-            let newest = timeline.max_zxid_of(index);
+            let newest = writes.max_zxid_of(index);
             if newest >= zxid {
                 // The read may be fresh enough. Keep checking later reads unless its lower bound
                 // proves that it is.
-                if timeline.bounds.span(history, index).from >= zxid {
+                if writes.bounds.span(history, index).from >= zxid {
                     required = None;
                 }
                 continue;

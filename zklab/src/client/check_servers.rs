@@ -103,8 +103,8 @@ async fn history_with_final_state(
         current.finals.clear();
         current.end = None;
         // Only operations can be rejected by `push`.
-        let read = client.read_final_state(root, SESSION_TIMEOUT_MAX, |line| {
-            let _ = current.push(line);
+        let read = client.read_final_state(root, SESSION_TIMEOUT_MAX, |line, details| {
+            let _ = current.push_with(line, details);
         });
         read.await;
     }

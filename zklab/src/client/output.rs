@@ -141,7 +141,8 @@ pub(crate) fn print_verdict(
                 "rule": found.rule.name(),
                 "what": found.what,
                 "witness": found.witness,
-                "ops": found.lines,
+                "ops": found.lines[..found.witness.len()],
+                "explanation": found.explanation(),
             })
         })
         .collect();

@@ -7,7 +7,10 @@ use serde::de::{self, Deserializer};
 use zkd_proto::ids::{SessionId, Zxid};
 
 use super::line::{EventLine, FinalLine, HistoryLine, OpLine, PartLine, SessionLine};
-use super::{OpKind, Outcome, WatchEventType};
+use super::{
+    AclSummary, Identity, LineDetails, OpKind, Outcome, Reaping, StatDetails, WatchEventType,
+    ZnodeDetails,
+};
 
 /// Error for a malformed line of a history file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,10 +58,10 @@ impl<'de> Deserialize<'de> for Hex {
     }
 }
 
-/// The fields of all kinds of lines, which the [parent module](super) describes. An enum with `k`
-/// as its tag would make serde buffer each line before it parses the fields.
+/// The fields of all kinds of lines and of their parts, which the [parent module](super) describes.
+/// An enum with `k` as its tag would make serde buffer each line before it parses the fields.
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, expecting = "a JSON object")]
 struct AnyLineFields<'a> {
     k: Option<&'a str>,
     id: u32,
@@ -88,20 +91,20 @@ struct AnyLineFields<'a> {
     owner: Hex,
     kids: Option<&'a str>,
     #[serde(borrow)]
-    parts: Vec<PartFields<'a>>,
+    parts: Vec<Self>,
     at: u64,
     ev: &'a str,
     node: &'a str,
-}
-
-/// The fields of one entry of `parts`.
-#[derive(Deserialize)]
-#[serde(expecting = "a JSON object")]
-struct PartFields<'a> {
-    op: &'a str,
-    path: &'a str,
-    exp: Option<i32>,
-    ver: Option<i32>,
+    container: bool,
+    ttl: Option<u32>,
+    perms: Option<i32>,
+    tag: u32,
+    cv: Option<i32>,
+    av: i32,
+    nk: i32,
+    #[serde(rename = "as")]
+    identity: &'a str,
+    part: Option<usize>,
 }
 
 impl<'a> HistoryLine<'a> {
@@ -110,6 +113,12 @@ impl<'a> HistoryLine<'a> {
     /// # Errors
     /// Fails if the line is malformed.
     pub fn decode(line: &'a [u8]) -> Result<Option<Self>, ParseError> {
+        Ok(Self::decode_with_details(line)?.map(|(line, _)| line))
+    }
+
+    pub(crate) fn decode_with_details(
+        line: &'a [u8],
+    ) -> Result<Option<(Self, LineDetails)>, ParseError> {
         // Validating the whole line at once is faster than validating each string in it.
         let line = std::str::from_utf8(line).map_err(|_| ParseError::new("invalid UTF-8"))?;
         let line = line.trim_ascii_end();
@@ -124,7 +133,7 @@ impl<'a> HistoryLine<'a> {
             Err(error) => return Err(ParseError::from_json(&error)),
         };
 
-        Ok(Some(match fields.k {
+        let line = match fields.k {
             Some("op") => Self::Op(fields.op_line()?),
             Some("event") => Self::Event(fields.event_line()?),
             Some("open") => Self::Open(fields.session_line()),
@@ -137,7 +146,8 @@ impl<'a> HistoryLine<'a> {
             },
             Some(_) => return Ok(None),
             None => return Err(ParseError::new("the line has no key \"k\"")),
-        }))
+        };
+        Ok(Some((line, fields.details())))
     }
 }
 
@@ -156,6 +166,50 @@ fn parse_kind(name: &str) -> Result<OpKind, ParseError> {
 impl<'a> AnyLineFields<'a> {
     fn zxid_or(&self, default: Zxid) -> Zxid {
         self.z.map_or(default, |hex| Zxid(hex.0))
+    }
+
+    fn details(&self) -> LineDetails {
+        let part_details = |part: &Self| ZnodeDetails {
+            ephemeral: part.eph,
+            sequential: part.seq,
+            made: part.made.map(str::to_owned),
+            ..part.znode_details()
+        };
+        let mut parts = Vec::from_iter(self.parts.iter().map(part_details));
+        if parts.iter().all(|part| *part == ZnodeDetails::default()) {
+            parts = Vec::new();
+        }
+
+        let mut identities = Identity::ALL.into_iter();
+        LineDetails {
+            znode: self.znode_details(),
+            parts,
+            failed_part: self.part,
+            identity: identities.find(|identity| identity.as_str() == self.identity),
+        }
+    }
+
+    fn znode_details(&self) -> ZnodeDetails {
+        ZnodeDetails {
+            reaping: self
+                .ttl
+                .map(Reaping::TtlMs)
+                .or(self.container.then_some(Reaping::Container)),
+            acl: self.perms.map(|world| AclSummary {
+                world,
+                tag: self.tag,
+            }),
+            stat: self.cv.map(|cversion| StatDetails {
+                czxid: Zxid(self.cz.0),
+                mzxid: Zxid(self.mz.0),
+                pzxid: Zxid(self.pz.0),
+                owner: SessionId(self.owner.0),
+                cversion,
+                aversion: self.av,
+                num_children: self.nk,
+            }),
+            ..ZnodeDetails::default()
+        }
     }
 
     fn op_line(&self) -> Result<OpLine<'a>, ParseError> {
@@ -179,7 +233,9 @@ impl<'a> AnyLineFields<'a> {
         for part in &self.parts {
             parts.push(PartLine {
                 kind: parse_kind(part.op)?,
-                path: part.path,
+                path: part
+                    .path
+                    .ok_or_else(|| ParseError::new("a part without a path"))?,
                 expected: part.exp.unwrap_or(-1),
                 version: part.ver.unwrap_or(-1),
             });

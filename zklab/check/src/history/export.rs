@@ -3,13 +3,14 @@
 //!
 //! A ZooKeeper read may be stale, but not older than its session's last write or `sync` request, so
 //! that time is exported as the read's call time. Each part of a multi is exported as a separate
-//! operation. Watches, child lists and sequence numbers are omitted.
+//! operation. Watches, child lists and sequence numbers are omitted. So are the znodes of the
+//! `tree` operations, which depend on their parents and are therefore no registers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::{History, Op, OpKind, Outcome, PathId, SessionIndex};
+use super::{History, Op, OpKind, Outcome, PathId, SessionIndex, TREE_DIR};
 
 /// Exported operation on one znode, with its call and return times.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -90,7 +91,8 @@ impl History {
         }
 
         // Omit the root, which was created before the history starts.
-        calls.retain(|call| call.key != self.root);
+        let tree = format!("{}/{TREE_DIR}/", self.root);
+        calls.retain(|call| call.key != self.root && !call.key.starts_with(&tree));
         calls
     }
 

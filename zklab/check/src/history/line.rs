@@ -4,7 +4,8 @@ use std::fmt::Write;
 
 use zkd_proto::ids::{SessionId, Zxid};
 
-use super::{OpKind, Outcome, WatchEventType};
+use super::details::NO_DETAILS;
+use super::{LineDetails, OpKind, Outcome, Reaping, WatchEventType, ZnodeDetails};
 
 /// Line of a history file, other than the header.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -203,6 +204,46 @@ impl<'o> ObjectWriter<'o> {
         }
     }
 
+    /// Writes the details that the fields of version 1 cannot hold in any line.
+    fn details(&mut self, details: &ZnodeDetails) {
+        match details.reaping {
+            Some(Reaping::Container) => self.number("container", true),
+            Some(Reaping::TtlMs(ttl_ms)) => self.number("ttl", ttl_ms),
+            None => {}
+        }
+        if let Some(acl) = details.acl {
+            self.number("perms", acl.world);
+            self.number("tag", acl.tag);
+        }
+        if let Some(stat) = details.stat {
+            self.number("cv", stat.cversion);
+            self.number("av", stat.aversion);
+            self.number("nk", stat.num_children);
+        }
+    }
+
+    /// Writes all details of a part of a multi.
+    fn part_details(&mut self, details: &ZnodeDetails) {
+        for (key, is_set) in [("eph", details.ephemeral), ("seq", details.sequential)] {
+            if is_set {
+                self.number(key, true);
+            }
+        }
+        if let Some(made) = &details.made {
+            self.text("made", made);
+        }
+
+        if let Some(stat) = details.stat {
+            self.zxid_field_unless_zero("cz", stat.czxid);
+            self.zxid_field_unless_zero("mz", stat.mzxid);
+            self.zxid_field_unless_zero("pz", stat.pzxid);
+            if stat.owner != SessionId::NONE {
+                self.hex("owner", stat.owner.0);
+            }
+        }
+        self.details(details);
+    }
+
     fn end(self) {
         self.out.push_str("}\n");
     }
@@ -211,8 +252,14 @@ impl<'o> ObjectWriter<'o> {
 impl HistoryLine<'_> {
     /// Appends the encoded line, including its newline, to `out`.
     pub fn encode(&self, out: &mut String) {
+        self.encode_with(&NO_DETAILS, out);
+    }
+
+    /// Like [`Self::encode`], with the details of an operation or a final znode.
+    #[doc(hidden)]
+    pub fn encode_with(&self, details: &LineDetails, out: &mut String) {
         match self {
-            Self::Op(op) => op.encode(out),
+            Self::Op(op) => op.encode(details, out),
             Self::Event(event) => {
                 let mut object = ObjectWriter::new(out, "event");
                 object.number("c", event.client);
@@ -238,6 +285,10 @@ impl HistoryLine<'_> {
                 if line.owner != SessionId::NONE {
                     object.hex("owner", line.owner.0);
                 }
+                if let Some(stat) = details.znode.stat {
+                    object.zxid_field_unless_zero("pz", stat.pzxid);
+                }
+                object.details(&details.znode);
                 object.zxid_field_unless_zero("z", line.zxid);
                 object.end();
             }
@@ -252,7 +303,7 @@ impl HistoryLine<'_> {
 }
 
 impl OpLine<'_> {
-    fn encode(&self, out: &mut String) {
+    fn encode(&self, details: &LineDetails, out: &mut String) {
         let mut object = ObjectWriter::new(out, "op");
         object.number("id", self.id);
         object.number("c", self.client);
@@ -311,11 +362,19 @@ impl OpLine<'_> {
         if let Some(kids) = self.kids {
             object.text("kids", kids);
         }
-        self.encode_parts(&mut object);
+        object.details(&details.znode);
+        if let Some(identity) = details.identity {
+            object.text("as", identity.as_str());
+        }
+        if let Some(index) = details.failed_part {
+            object.number("part", index);
+        }
+
+        self.encode_parts(details, &mut object);
         object.end();
     }
 
-    fn encode_parts(&self, object: &mut ObjectWriter<'_>) {
+    fn encode_parts(&self, details: &LineDetails, object: &mut ObjectWriter<'_>) {
         if self.parts.is_empty() {
             return;
         }
@@ -330,6 +389,7 @@ impl OpLine<'_> {
             if part.version != -1 {
                 object.number("ver", part.version);
             }
+            object.part_details(details.part(index));
             object.out.push('}');
         }
         object.out.push(']');

@@ -1,10 +1,10 @@
 //! Recorded requests and responses of clients: the `history.ndjson` format and its in-memory form.
 //!
 //! The file is append-only and has one JSON object per line. Fields whose value is unknown are
-//! omitted. Version 1:
+//! omitted:
 //!
 //! ```text
-//! {"k":"history","v":1,"lab":"default","seed":"0x7","start_us":100,"root":"/load-0000000000",
+//! {"k":"history","v":2,"lab":"default","seed":"0x7","start_us":100,"root":"/load-0000000000",
 //!  "own":6,"marks_stop":true, …}
 //! {"k":"open","c":1,"s":"0x100…","conn":1,"at":120,"node":"127.0.1.2:2181"}
 //! {"k":"op","id":9,"c":1,"s":"0x100…","conn":1,"xid":3,"op":"set","path":"/r/1","exp":4,"val":9,
@@ -47,6 +47,19 @@
 //! watches by kind (`get` for data, `exists` for a missing znode, `children`, `persistent`,
 //! `recursive`).
 //!
+//! Version 2 adds the operations `getacl` and `setacl`, and these fields:
+//! - `pz`, `cv`, `av` and `nk` (`numChildren`) complete the `Stat` of an operation, of a part of a
+//!   multi, or of a final znode.
+//! - `perms` and `tag` stand for the ACL that was written or read: the permission bits of
+//!   `world:anyone`, and a number that one of its entries carries. Every such ACL grants READ and
+//!   ADMIN to everyone, and everything to one user. The tag 0 means that the ACL has another form.
+//! - `as` is the connection's identity: `anyone`, that `user`, or `other`.
+//! - `container` and `ttl` (in milliseconds) are the modes of a create. A part of a multi can have
+//!   `eph`, `seq` and `made`, and `part` is the index of the part at which a multi failed.
+//! - In the header, `enforces_acls` is true if the servers check each request against the current
+//!   ACL, and `global_sessions` if they have no local sessions. `bursts` is true if a client may be
+//!   idle after it has sent several requests at once.
+//!
 //! Clients numbered above `own` use the zookeeper-client crate, which hides response headers. Their
 //! operations have `z` only if a `Stat` reveals it, `pos` is the order in which results became
 //! available, and all connections of a session count as one.
@@ -54,6 +67,7 @@
 //! Strings contain no escapes. Unknown fields and line kinds are ignored.
 
 mod decode;
+mod details;
 pub mod export;
 mod line;
 mod parallel_read;
@@ -65,11 +79,22 @@ use zkd_proto::ids::{SessionId, Zxid};
 use zklab_base::error::{Exit, LabError};
 
 pub use self::decode::ParseError;
+use self::details::NO_DETAILS;
+#[doc(hidden)]
+pub use self::details::{AclSummary, Identity, LineDetails, Reaping, StatDetails, ZnodeDetails};
 pub use self::line::{EventLine, FinalLine, HistoryLine, OpLine, PartLine, SessionLine};
 
 /// Line that follows the last operation.
 #[doc(hidden)]
 pub const STOPPED_LINE: &str = r#"{"k":"stopped"}"#;
+
+/// Version of the histories that the workload writes. All earlier ones can be read too.
+#[doc(hidden)]
+pub const VERSION: u64 = 2;
+
+/// Name of the child of the root below which the `tree` operations work.
+#[doc(hidden)]
+pub const TREE_DIR: &str = "t";
 
 /// Index of a path in [`History::paths`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -120,11 +145,15 @@ pub enum OpKind {
     Recursive,
     /// Re-registers watches after a reconnect (`setWatches`).
     Rewatch,
+    /// Reads a znode's ACL and `Stat` (`getACL`).
+    GetAcl,
+    /// Replaces a znode's ACL (`setACL`).
+    SetAcl,
 }
 
 impl OpKind {
     /// All operation types.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 15] = [
         Self::Get,
         Self::Exists,
         Self::Children,
@@ -138,6 +167,8 @@ impl OpKind {
         Self::Persistent,
         Self::Recursive,
         Self::Rewatch,
+        Self::GetAcl,
+        Self::SetAcl,
     ];
 
     /// Returns the name used in the history file.
@@ -157,6 +188,8 @@ impl OpKind {
             Self::Persistent => "persistent",
             Self::Recursive => "recursive",
             Self::Rewatch => "rewatch",
+            Self::GetAcl => "getacl",
+            Self::SetAcl => "setacl",
         }
     }
 
@@ -170,14 +203,17 @@ impl OpKind {
     pub fn is_write(self) -> bool {
         matches!(
             self,
-            Self::Set | Self::Create | Self::Delete | Self::Multi | Self::Close
+            Self::Set | Self::Create | Self::Delete | Self::Multi | Self::Close | Self::SetAcl
         )
     }
 
     /// Returns true if the operation reads one znode.
     #[must_use]
     pub fn is_read(self) -> bool {
-        matches!(self, Self::Get | Self::Exists | Self::Children)
+        matches!(
+            self,
+            Self::Get | Self::Exists | Self::Children | Self::GetAcl
+        )
     }
 }
 
@@ -375,6 +411,14 @@ pub struct History {
     /// ZooKeeper does not. `None` if the kind of server is unknown.
     #[doc(hidden)]
     pub promises_fresh_sync: Option<bool>,
+    /// Whether the servers check each request against the current ACL.
+    pub(crate) enforces_acls: bool,
+    /// Whether the servers are known to have no local sessions.
+    pub(crate) has_only_global_sessions: bool,
+    /// The details of the operations that have any, by id.
+    op_details: HashMap<u32, Box<LineDetails>>,
+    /// The details of the final znodes, by path.
+    final_details: HashMap<Box<str>, LineDetails>,
     /// Whether the `stopped` line was read. `None` if the header does not announce one.
     has_stopped: Option<bool>,
     path_ids: HashMap<Box<str>, PathId>,
@@ -406,13 +450,18 @@ impl History {
                 "not a history file: its first line has no \"k\":\"history\"",
             ));
         }
-        if header["v"] != 1 {
+        if !header["v"]
+            .as_u64()
+            .is_some_and(|version| (1..=VERSION).contains(&version))
+        {
             return Err(ParseError::new("unsupported history version"));
         }
         let text = |key: &str| header[key].as_str().unwrap_or_default().to_owned();
         self.start_us = header["start_us"].as_u64().unwrap_or_default();
         self.has_stopped = (header["marks_stop"] == true).then_some(false);
         self.promises_fresh_sync = header["fresh_sync"].as_bool();
+        self.enforces_acls = header["enforces_acls"] == true;
+        self.has_only_global_sessions = header["global_sessions"] == true;
         self.lab = text("lab");
         self.root = text("root");
         let own = header["own"].as_u64();
@@ -425,8 +474,32 @@ impl History {
     /// # Errors
     /// Fails if an operation's id is 0.
     pub fn push(&mut self, line: &HistoryLine<'_>) -> Result<(), ParseError> {
+        self.push_with(line, LineDetails::default())
+    }
+
+    /// Like [`Self::push`], with the details of an operation or a final znode.
+    #[doc(hidden)]
+    pub fn push_with(
+        &mut self,
+        line: &HistoryLine<'_>,
+        details: LineDetails,
+    ) -> Result<(), ParseError> {
+        for znode in details.znodes() {
+            if let Some(made) = &znode.made {
+                self.intern_path(made);
+            }
+            if let Some(stat) = znode.stat {
+                self.intern_owner(stat.owner);
+            }
+        }
+
         match line {
-            HistoryLine::Op(op) => return self.push_op(op),
+            HistoryLine::Op(op) => {
+                self.push_op(op)?;
+                if details != NO_DETAILS {
+                    self.op_details.insert(op.id, Box::new(details));
+                }
+            }
             HistoryLine::Event(event) => {
                 let event = WatchEvent {
                     client: event.client,
@@ -456,6 +529,7 @@ impl History {
                     zxid: line.zxid,
                 };
                 self.finals.push(znode);
+                self.final_details.insert(line.path.into(), details);
             }
             HistoryLine::End { zxid, .. } => self.end = Some(*zxid),
         }
@@ -577,6 +651,9 @@ impl History {
         self.expired
             .extend(expired.map(|(local, at)| (session(*local), *at)));
 
+        self.op_details.extend(other.op_details.drain());
+        self.final_details.extend(other.final_details.drain());
+
         self.end = other.end.or(self.end);
         self.has_stopped = other.has_stopped.take().or(self.has_stopped);
         other.clear();
@@ -631,6 +708,29 @@ impl History {
     #[must_use]
     pub fn path_id(&self, path: &str) -> Option<PathId> {
         self.path_ids.get(path).copied()
+    }
+
+    /// Returns the index of a session, if it occurs in the history.
+    pub(crate) fn session_index(&self, session: SessionId) -> Option<SessionIndex> {
+        self.session_ids
+            .get(&session)
+            .copied()
+            .filter(|_| session != SessionId::NONE)
+    }
+
+    /// Returns the fields that version 2 adds to an operation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn details_of(&self, op: &Op) -> &LineDetails {
+        self.op_details
+            .get(&op.id)
+            .map_or(&NO_DETAILS, |details| details)
+    }
+
+    pub(crate) fn details_of_final(&self, znode: &FinalZnode) -> &LineDetails {
+        self.final_details
+            .get(self.path_text(znode.path))
+            .unwrap_or(&NO_DETAILS)
     }
 
     /// Returns the operations of a multi, the listed children, or the re-registered watches.

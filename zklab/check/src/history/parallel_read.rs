@@ -144,8 +144,9 @@ fn parse_block(block: &mut Block) {
         if text.trim_ascii_end() == STOPPED_LINE.as_bytes() {
             block.parsed.has_stopped = Some(true);
         }
-        let line = HistoryLine::decode(text);
-        match line.and_then(|line| line.map_or(Ok(()), |line| block.parsed.push(&line))) {
+        let line = HistoryLine::decode_with_details(text);
+        let push = |(line, details)| block.parsed.push_with(&line, details);
+        match line.and_then(|line| line.map_or(Ok(()), push)) {
             Ok(()) => {}
             // Ignore a truncated last line, which a killed writer leaves.
             Err(_) if !text.ends_with(b"\n") => {}

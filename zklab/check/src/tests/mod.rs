@@ -4,6 +4,7 @@ mod model;
 mod third_party_client;
 mod unknown_writes;
 mod watches;
+mod whole_api;
 
 use zkd_proto::ids::{SessionId, Zxid};
 use zkd_proto::prng::Prng;
@@ -664,7 +665,7 @@ fn history_file_round_trips_and_torn_last_line_is_ignored() {
     for invalid in [
         "",
         "{\"k\":\"op\"}\n",
-        "{\"k\":\"history\",\"v\":2}\n",
+        "{\"k\":\"history\",\"v\":3}\n",
         "history\n",
     ] {
         assert!(History::read(invalid.as_bytes(), "h").is_err(), "{invalid}");

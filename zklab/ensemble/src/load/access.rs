@@ -18,6 +18,7 @@ use zklab_net::probe::login::{Login, log_in_with_sasl};
 use zklab_net::probe::session::{Session, SessionError};
 
 use super::tls_stream::TlsStream;
+use super::tree::TreeFeatures;
 
 /// Timeout for connecting, and for the response to an unrecorded request.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +40,8 @@ pub struct ConnectionSettings {
     pub lab_login: Login,
     /// Whether all servers are zkd, if that is known. The history's header records it.
     pub is_zkd: Option<bool>,
+    /// What the `tree` operations may expect of the servers.
+    pub tree_features: TreeFeatures,
 }
 
 impl ConnectionSettings {
@@ -56,6 +59,11 @@ impl ConnectionSettings {
     pub fn uses_tls_or_auth(&self) -> bool {
         let has_sasl = self.login.is_some() || self.lab_login.credentials().sasl.is_some();
         self.tls.is_some() || has_sasl || !self.identities.is_empty()
+    }
+
+    /// Returns true if a connection that is opened now may have other permissions than the world.
+    pub(super) fn has_credentials(&self) -> bool {
+        self.uses_tls_or_auth() || !self.lab_login.credentials().identities.is_empty()
     }
 
     /// Connects `session` to `address` and authenticates, all within `limit`, which also becomes the

@@ -6,7 +6,7 @@ use zkd_proto::prng::Prng;
 use zklab_check::history::OpKind;
 
 use super::mix::WorkloadOp;
-use super::request::{LoadRequest, RequestPart};
+use super::request::LoadRequest;
 
 /// Number of registers, which are created during setup and never deleted.
 pub(super) const REGISTER_COUNT: u64 = 16;
@@ -48,6 +48,10 @@ impl OpGenerator {
     pub(super) fn with_persistent_watches(mut self, number: u32) -> Self {
         self.persistent_watch_client_number = Some(number);
         self
+    }
+
+    pub(super) fn has_persistent_watches(&self) -> bool {
+        self.persistent_watch_client_number.is_some()
     }
 
     /// Records the version that a response returned for a znode.
@@ -115,7 +119,10 @@ impl OpGenerator {
                 request
             }
             WorkloadOp::Multi => self.random_multi_request(),
-            WorkloadOp::Sync => LoadRequest::new(OpKind::Sync, self.root.clone()),
+            // Only a client with a `TreeWorkload` draws `tree`, and sends its requests instead.
+            WorkloadOp::Sync | WorkloadOp::Tree => {
+                LoadRequest::new(OpKind::Sync, self.root.clone())
+            }
         }
     }
 
@@ -176,11 +183,9 @@ impl OpGenerator {
 
     fn random_multi_request(&mut self) -> LoadRequest {
         let pair = self.pick_path("m", MULTI_PAIR_COUNT);
-        let part = |kind, path: String, expected| RequestPart {
-            kind,
-            path,
+        let part = |kind, path: String, expected| LoadRequest {
             expected,
-            version: -1,
+            ..LoadRequest::new(kind, path)
         };
         let mut request = LoadRequest::new(OpKind::Multi, "");
         request.parts = vec![

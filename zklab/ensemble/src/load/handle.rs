@@ -22,6 +22,7 @@ pub struct LoadHandle {
     schedule: Arc<Mutex<Schedule>>,
     writes: Arc<AtomicU64>,
     pub(super) malformed: Arc<OnceLock<String>>,
+    pub(super) root: Arc<OnceLock<String>>,
     write_pauses: Arc<Mutex<Option<PauseSender>>>,
     /// The final state is read only when this channel has no receivers.
     final_read_delays: watch::Sender<()>,
@@ -56,6 +57,7 @@ impl Default for LoadHandle {
             schedule: Arc::new(Mutex::new(schedule)),
             writes: Arc::default(),
             malformed: Arc::default(),
+            root: Arc::default(),
             write_pauses: Arc::default(),
             final_read_delays: watch::Sender::default(),
             recorders: watch::Sender::default(),
@@ -96,6 +98,11 @@ impl LoadHandle {
     /// Describes the first response that was invalid in any state. The history cannot hold it.
     pub fn malformed_response(&self) -> Option<String> {
         self.malformed.get().cloned()
+    }
+
+    /// Returns the znode below which the workload operates, once it has been created.
+    pub fn root(&self) -> Option<&str> {
+        self.root.get().map(String::as_str)
     }
 
     /// Returns true if a stop has been requested.

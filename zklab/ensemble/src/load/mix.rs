@@ -28,9 +28,11 @@ pub enum WorkloadOp {
     Sync,
     /// Sends a write and moves to another server without waiting for the response.
     Move,
+    /// Sends a burst of requests of any kind on a few shared subtrees.
+    Tree,
 }
 
-const OP_NAMES: [(&str, WorkloadOp); 11] = [
+const OP_NAMES: [(&str, WorkloadOp); 12] = [
     ("cas", WorkloadOp::Cas),
     ("set", WorkloadOp::Set),
     ("get", WorkloadOp::Get),
@@ -42,13 +44,13 @@ const OP_NAMES: [(&str, WorkloadOp); 11] = [
     ("multi", WorkloadOp::Multi),
     ("sync", WorkloadOp::Sync),
     ("move", WorkloadOp::Move),
+    ("tree", WorkloadOp::Tree),
 ];
 
 /// Weighted mix of the operations in a workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpMix {
     weights: Vec<(WorkloadOp, u64)>,
-    total_weight: u64,
 }
 
 impl OpMix {
@@ -80,40 +82,57 @@ impl OpMix {
             parts.push((*work, u64::from(weight)));
         }
 
-        let sum = parts.iter().map(|(_, weight)| weight).sum();
-        if sum == 0 {
-            return Err(LabError::usage(format!("the mix {text:?} is empty")));
-        }
-        Ok(Self {
-            weights: parts,
-            total_weight: sum,
-        })
+        Self::of(parts).ok_or_else(|| LabError::usage(format!("the mix {text:?} is empty")))
+    }
+
+    /// Returns the mix of these weights, unless all are 0.
+    fn of(mut weights: Vec<(WorkloadOp, u64)>) -> Option<Self> {
+        weights.retain(|(_, weight)| *weight > 0);
+        (!weights.is_empty()).then_some(Self { weights })
+    }
+
+    /// Returns the mix for the zookeeper-client crate, which sends no `tree` operations, unless
+    /// that is empty.
+    pub(super) fn without_tree(&self) -> Option<Self> {
+        let others = self
+            .weights
+            .iter()
+            .filter(|(op, _)| *op != WorkloadOp::Tree);
+        Self::of(others.copied().collect())
+    }
+
+    pub(super) fn has_tree(&self) -> bool {
+        self.weights.iter().any(|(op, _)| *op == WorkloadOp::Tree)
     }
 
     /// Returns the names of all operations that a mix can contain.
     #[must_use]
-    pub fn op_names() -> [&'static str; 11] {
+    pub fn op_names() -> [&'static str; 12] {
         OP_NAMES.map(|(word, _)| word)
     }
 
     /// Returns true if any of the operations is a write.
     pub fn has_writes(&self) -> bool {
         let reads = [WorkloadOp::Get, WorkloadOp::Watch, WorkloadOp::Sync];
-        let mut weights = self.weights.iter();
-        weights.any(|(op, weight)| *weight > 0 && !reads.contains(op))
+        self.weights.iter().any(|(op, _)| !reads.contains(op))
     }
 
     /// Picks a random operation, with a probability proportional to its weight.
     pub fn pick(&self, prng: &mut Prng) -> WorkloadOp {
-        let mut at = prng.below(self.total_weight);
-        for (work, weight) in &self.weights {
-            if at < *weight {
-                return *work;
-            }
-            at -= weight;
-        }
-        self.weights[0].0
+        *pick_weighted(prng, &self.weights)
     }
+}
+
+/// Picks an entry with a probability proportional to its weight. Some weight must be positive.
+pub(super) fn pick_weighted<'a, T>(prng: &mut Prng, entries: &'a [(T, u64)]) -> &'a T {
+    let mut at = prng.below(entries.iter().map(|(_, weight)| weight).sum());
+    for (entry, weight) in entries {
+        if at < *weight {
+            return entry;
+        }
+        at -= weight;
+    }
+    &entries[0].0
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! Except for `third_party_client`, each client is a policy for a `zklab_net` session.
 
 mod access;
+mod acl;
 pub mod canaries;
 mod client;
 mod client_kind;
@@ -16,10 +17,13 @@ mod probe_writer;
 mod recorder;
 mod request;
 pub mod request_probe;
+mod response;
 pub mod session_log;
+mod situations;
 mod subtree;
 mod third_party_client;
 mod tls_stream;
+mod tree;
 mod watches;
 pub mod writers;
 
@@ -37,7 +41,7 @@ use zkd_proto::ids::Zxid;
 use zkd_proto::prng::Prng;
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, LabError};
-use zklab_check::history::OpKind;
+use zklab_check::history::{self, OpKind};
 
 pub use self::access::ConnectionSettings;
 use self::client::BuiltinClient;
@@ -49,8 +53,11 @@ pub use self::mix::{OpMix, WorkloadOp};
 pub use self::probe_writer::ProbeWriter;
 use self::recorder::{OpStats, Recorder};
 use self::request::LoadRequest;
+pub use self::situations::LoadSituations;
 pub use self::subtree::{LeftoverEphemeral, SubtreeClient, probe_server};
 use self::third_party_client::ThirdPartyClient;
+pub use self::tree::TreeFeatures;
+use self::tree::TreeWorkload;
 
 /// Interval at which the workload evaluates its write pauses.
 const WRITE_PAUSE_INTERVAL: Duration = Duration::from_millis(250);
@@ -112,6 +119,9 @@ pub struct LoadSummary {
     /// An ephemeral that outlasted the wait before the final state was read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leftover: Option<LeftoverEphemeral>,
+    /// The situations that the workload has met. `None` in the runs of earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub situations: Option<LoadSituations>,
 }
 
 fn serialize_zxid<S: Serializer>(zxid: &Option<Zxid>, serializer: S) -> Result<S::Ok, S::Error> {
@@ -156,15 +166,36 @@ pub async fn run_with(
         }
     };
 
-    let third_party = match access.uses_tls_or_auth() {
-        true => 0,
-        false => plan.via.third_party_count(plan.clients),
-    };
+    handle.root.get_or_init(|| root.clone());
+
+    let third_party_mix = plan
+        .mix
+        .without_tree()
+        .filter(|_| !access.uses_tls_or_auth());
+    let third_party = third_party_mix
+        .as_ref()
+        .map_or(0, |_| plan.via.third_party_count(plan.clients));
+    let has_tree = plan.mix.has_tree() && third_party < plan.clients;
+    let tree =
+        has_tree.then(|| Arc::new(TreeWorkload::new(&root, access.tree_features, plan.seed)));
+
     let mut header = header(plan, plan.clients - third_party, start_us, &root, keep);
+    header["bursts"] = has_tree.into();
+    header["enforces_acls"] = access.tree_features.enforces_acls.into();
+    header["global_sessions"] = access.tree_features.has_only_global_sessions.into();
     if let Some(is_zkd) = access.is_zkd {
         header["fresh_sync"] = is_zkd.into();
     }
     writeln!(file, "{header}").doing(write_error)?;
+
+    // No ACL restricts the lab's super user.
+    let is_anonymous =
+        has_tree && access.tree_features.accepts_anonymous && !access.uses_tls_or_auth();
+    let client_access = if is_anonymous {
+        Arc::default()
+    } else {
+        Arc::clone(access)
+    };
 
     let recorder = Arc::new(Recorder::new(file, handle.clone()));
     let new_client = |number: u32, prng: &mut Prng| {
@@ -175,11 +206,12 @@ pub async fn run_with(
         BuiltinClient::new(
             number,
             plan.addresses.clone(),
-            Arc::clone(access),
+            Arc::clone(&client_access),
             plan.session_timeout,
             Arc::clone(&recorder),
             generator,
         )
+        .with_tree(tree.as_ref())
     };
 
     let mut setup_client = new_client(0, &mut prng);
@@ -193,12 +225,11 @@ pub async fn run_with(
     let interval = Duration::from_secs_f64(f64::from(plan.clients) / f64::from(plan.rate.max(1)));
     let mut clients = JoinSet::new();
     for number in 1..=plan.clients {
-        let mix = plan.mix.clone();
         let handle = handle.clone();
-        if number <= plan.clients - third_party {
-            let client = new_client(number, &mut prng);
-            clients.spawn(client.run(mix, interval, handle, READY_TIMEOUT));
-        } else {
+        if let Some(mix) = third_party_mix
+            .clone()
+            .filter(|_| number > plan.clients - third_party)
+        {
             let client = ThirdPartyClient::new(
                 number,
                 &plan.addresses,
@@ -208,7 +239,13 @@ pub async fn run_with(
                 OpGenerator::new(prng.fork(), root.clone()),
             );
             clients.spawn(client.run(mix, interval, handle, READY_TIMEOUT));
+        } else {
+            let client = new_client(number, &mut prng);
+            clients.spawn(client.run(plan.mix.clone(), interval, handle, READY_TIMEOUT));
         }
+    }
+    if has_tree {
+        clients.spawn(new_client(0, &mut prng).abandon_sessions(handle.clone(), READY_TIMEOUT));
     }
     tokio::select! {
         _ = clients.join_all() => {}
@@ -224,7 +261,9 @@ pub async fn run_with(
     // Use a new client that has seen no zxid, because a server that has lost its data rejects
     // clients that are ahead of it.
     let mut final_reader = SubtreeClient::new(&plan.addresses, access, prng.fork());
-    let end = final_reader.read_final_state(&root, timeout, |line| recorder.write(line));
+    let end = final_reader.read_final_state(&root, timeout, |line, details| {
+        recorder.write_with(line, &details)
+    });
     let end = end.await;
     let leftover = final_reader.leftover.take();
     final_reader.close().await;
@@ -234,6 +273,7 @@ pub async fn run_with(
     summary.clients = plan.clients;
     summary.foreign = third_party;
     summary.leftover = leftover;
+    summary.situations = Some(recorder.situations());
     Ok(summary)
 }
 
@@ -258,7 +298,7 @@ fn header(
 ) -> serde_json::Value {
     serde_json::json!({
         "k": "history",
-        "v": 1,
+        "v": history::VERSION,
         "lab": plan.lab,
         "seed": format!("{:#x}", plan.seed),
         "start_us": start_us,
@@ -292,10 +332,11 @@ fn summarize(mut counts: OpStats, root: String, end: Option<Zxid>) -> LoadSummar
         root,
         end,
         leftover: None,
+        situations: None,
     }
 }
 
-/// Creates the parent znodes, the registers and the pairs.
+/// Creates the parent znodes, the registers, the pairs and the subtrees.
 async fn create_initial_znodes(client: &mut BuiltinClient, root: &str) -> Result<(), LabError> {
     let dirs = ["r", "n", "s", "e", "m"].map(|dir| format!("{root}/{dir}"));
     let registers = (0..REGISTER_COUNT).map(|number| format!("{root}/r/{number}"));
@@ -305,7 +346,9 @@ async fn create_initial_znodes(client: &mut BuiltinClient, root: &str) -> Result
     let creates = Vec::from_iter(paths.map(|path| LoadRequest::new(OpKind::Create, path)));
 
     // Retrying is safe: if the first attempt succeeded, the retry fails with `NodeExists`.
-    if !client.call_all_recorded(&creates, READY_TIMEOUT).await {
+    if !client.call_all_recorded(&creates, READY_TIMEOUT).await
+        || !client.fill_tree(READY_TIMEOUT).await
+    {
         return Err(client.unavailable_error());
     }
     Ok(())

@@ -11,9 +11,10 @@ use zkd_proto::error::ErrorCode;
 use zkd_proto::record::data::Stat;
 use zklab_account::length_us;
 use zklab_account::write_pause::WriteWaits;
-use zklab_check::history::{HistoryLine, OpKind, OpLine, Outcome, STOPPED_LINE};
+use zklab_check::history::{HistoryLine, LineDetails, OpKind, OpLine, Outcome, STOPPED_LINE};
 
 use super::handle::LoadHandle;
+use super::situations::{LoadSituations, SituationTracker};
 
 /// Statistics of the recorded operations.
 #[derive(Debug, Default)]
@@ -40,6 +41,7 @@ struct RecorderState {
     text: String,
     counts: OpStats,
     write_waits: WriteWaits,
+    situations: SituationTracker,
     /// The last `Stat` that any client has received for each path.
     stats: HashMap<String, Stat>,
     /// First error that occurred while writing the history.
@@ -70,6 +72,7 @@ impl Recorder {
                 stats: HashMap::new(),
                 counts: OpStats::default(),
                 write_waits: WriteWaits::default(),
+                situations: SituationTracker::default(),
                 error: None,
             }),
         }
@@ -80,10 +83,18 @@ impl Recorder {
     }
 
     pub(super) fn write(&self, line: &HistoryLine<'_>) {
-        self.with_state(|state| state.append(line));
+        self.write_with(line, &LineDetails::default());
+    }
+
+    pub(super) fn write_with(&self, line: &HistoryLine<'_>, details: &LineDetails) {
+        self.with_state(|state| state.append(line, details));
     }
 
     pub(super) fn record_op(&self, op: &OpLine<'_>) {
+        self.record_op_with(op, &LineDetails::default());
+    }
+
+    pub(super) fn record_op_with(&self, op: &OpLine<'_>, details: &LineDetails) {
         if op.outcome == Outcome::Ok && op.kind.is_write() {
             self.handle.record_write();
         }
@@ -91,8 +102,8 @@ impl Recorder {
             self.handle.record_success();
         }
         self.with_state(|state| {
-            state.counts.add(op);
-            state.append(&HistoryLine::Op(op.clone()));
+            state.counts.add(op, details);
+            state.append(&HistoryLine::Op(op.clone()), details);
         });
     }
 
@@ -102,14 +113,18 @@ impl Recorder {
         let mut old = None;
         self.with_state(|state| old = state.stats.insert(path.to_owned(), new));
         let old = old.filter(|old| old.czxid == new.czxid)?;
+        let is_same_write = (old.mzxid, old.version) == (new.mzxid, new.version);
         let differences = [
             ("ctime", old.ctime != new.ctime),
+            ("mtime", is_same_write && old.mtime != new.mtime),
             (
-                "mtime",
-                (old.mzxid, old.version) == (new.mzxid, new.version) && old.mtime != new.mtime,
+                "dataLength",
+                is_same_write && old.data_length != new.data_length,
             ),
         ];
-        differences.into_iter().find(|it| it.1).map(|it| it.0)
+        differences
+            .into_iter()
+            .find_map(|(field, differs)| differs.then_some(field))
     }
 
     pub(super) fn record_malformed(&self, description: String) {
@@ -145,6 +160,12 @@ impl Recorder {
         });
     }
 
+    pub(super) fn situations(&self) -> LoadSituations {
+        let mut found = LoadSituations::default();
+        self.with_state(|state| found = state.situations.found);
+        found
+    }
+
     /// Returns the statistics and resets them.
     pub(super) fn take_counts(&self) -> OpStats {
         let mut counts = OpStats::default();
@@ -178,11 +199,12 @@ impl Recorder {
 }
 
 impl RecorderState {
-    fn append(&mut self, line: &HistoryLine<'_>) {
+    fn append(&mut self, line: &HistoryLine<'_>, details: &LineDetails) {
         self.write_waits.add_line(line);
+        self.situations.add_line(line, details);
 
         self.text.clear();
-        line.encode(&mut self.text);
+        line.encode_with(details, &mut self.text);
         if let Err(error) = self.file.write_all(self.text.as_bytes()) {
             self.error.get_or_insert(error);
         }
@@ -190,8 +212,8 @@ impl RecorderState {
 }
 
 impl OpStats {
-    fn add(&mut self, op: &OpLine<'_>) {
-        // Each client closes its session after the workload, which tests nothing.
+    fn add(&mut self, op: &OpLine<'_>, details: &LineDetails) {
+        // A close is no request of the mix.
         if op.kind == OpKind::Close {
             return;
         }
@@ -199,8 +221,9 @@ impl OpStats {
         match op.outcome {
             Outcome::Ok => self.ok += 1,
             Outcome::Failed(code) => {
+                let is_denied = code == ErrorCode::NoAuth.code() && details.identity.is_some();
                 self.failed += 1;
-                self.expected_conflicts += u64::from(is_conflict(code));
+                self.expected_conflicts += u64::from(is_conflict(code) || is_denied);
             }
             Outcome::Unknown => self.unknown += 1,
         }
@@ -215,8 +238,14 @@ impl OpStats {
 
 /// Returns true for errors that are expected when several clients use the same znodes.
 fn is_conflict(code: i32) -> bool {
-    use ErrorCode::{BadVersion, NoNode, NodeExists, NotEmpty};
-    let conflicts = [BadVersion, NoNode, NodeExists, NotEmpty];
+    use ErrorCode::{BadVersion, NoChildrenForEphemerals, NoNode, NodeExists, NotEmpty};
+    let conflicts = [
+        BadVersion,
+        NoChildrenForEphemerals,
+        NoNode,
+        NodeExists,
+        NotEmpty,
+    ];
     conflicts.iter().any(|error| error.code() == code)
 }
 
@@ -262,7 +291,7 @@ mod tests {
         for error in [ErrorCode::BadVersion, ErrorCode::SessionMoved] {
             let mut op = OpLine::new(OpKind::Set);
             op.outcome = Outcome::Failed(error.code());
-            counts.add(&op);
+            counts.add(&op, &LineDetails::default());
         }
         assert_eq!((counts.failed, counts.expected_conflicts), (2, 1));
     }
@@ -272,7 +301,7 @@ mod tests {
         let mut counts = OpStats::default();
         let mut op = OpLine::new(OpKind::Close);
         (op.outcome, op.t1) = (Outcome::Ok, 900);
-        counts.add(&op);
+        counts.add(&op, &LineDetails::default());
         assert_eq!(counts.ok, 0);
     }
 }

@@ -1,30 +1,26 @@
-//! Encodes the workload's requests and decodes their responses.
+//! Encodes the workload's requests, for the servers and for the history.
 
 use bytes::Bytes;
-use zkd_proto::ids::{SessionId, Zxid};
-use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
-use zkd_proto::record::data::{Acl, Stat};
+use zkd_proto::ids::Zxid;
+use zkd_proto::jute::{Record, Writer};
+use zkd_proto::record::data::Acl;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{
-    AddWatchRequest, ChildrenStatResponse, CreateRequest, DataResponse, MultiHeader,
-    OptPathRequest, PathResponse, PathVersionRequest, PathWatchRequest, SetDataRequest, SetWatches,
-    SetWatches2,
+    AddWatchRequest, CreateRequest, MultiHeader, OptPathRequest, PathVersionRequest,
+    PathWatchRequest, SetAclRequest, SetDataRequest, SetWatches, SetWatches2,
 };
-use zklab_check::history::{OpKind, OpLine, Outcome, PartLine};
+use zklab_check::history::{
+    AclSummary, Identity, LineDetails, OpKind, OpLine, PartLine, Reaping, ZnodeDetails,
+};
+
+use super::acl;
 
 /// Length of written data: small enough for any size limit, but not trivial.
-const DATA_LENGTH: usize = 32;
+pub(super) const DATA_LENGTH: usize = 32;
+/// The lengths of the data that `tree` operations write, so that a write can shrink or grow it.
+const TREE_DATA_LENGTHS: [usize; 4] = [0, 16, DATA_LENGTH, 300];
 
-/// One operation of a multi, or one watch of a `setWatches` request.
-#[derive(Clone, Debug)]
-pub(super) struct RequestPart {
-    pub(super) kind: OpKind,
-    pub(super) path: String,
-    pub(super) expected: i32,
-    pub(super) version: i32,
-}
-
-/// Request that a workload client sends.
+/// Request that a workload client sends, a part of a multi, or a watch in `setWatches`.
 #[derive(Clone, Debug)]
 pub(super) struct LoadRequest {
     pub(super) kind: OpKind,
@@ -32,24 +28,17 @@ pub(super) struct LoadRequest {
     pub(super) watch: bool,
     pub(super) ephemeral: bool,
     pub(super) sequential: bool,
+    pub(super) reaping: Option<Reaping>,
+    /// Selects the variant of a create or a listing whose response has a `Stat`.
+    pub(super) returns_stat: bool,
     pub(super) expected: i32,
-    pub(super) parts: Vec<RequestPart>,
+    /// The ACL to write, if the history records it.
+    pub(super) acl: Option<AclSummary>,
+    pub(super) parts: Vec<Self>,
     /// For `setWatches`, the last zxid that the client has seen.
     pub(super) relative_zxid: Zxid,
-}
-
-/// Decoded body of a response.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ResponseBody {
-    /// Zxid of a write, for clients that cannot read the response header.
-    pub(super) zxid: Zxid,
-    pub(super) stat: Option<Stat>,
-    pub(super) created_path: Option<String>,
-    pub(super) writer_op_id: u32,
-    pub(super) code: i32,
-    pub(super) multi_result_versions: Vec<i32>,
-    /// Comma-separated names of the listed children.
-    pub(super) children: Option<String>,
+    /// True for a request of the `tree` operations.
+    pub(super) is_on_tree: bool,
 }
 
 impl LoadRequest {
@@ -60,9 +49,21 @@ impl LoadRequest {
             watch: false,
             ephemeral: false,
             sequential: false,
+            reaping: None,
+            returns_stat: kind == OpKind::Children,
             expected: -1,
+            acl: None,
             parts: Vec::new(),
             relative_zxid: Zxid::ZERO,
+            is_on_tree: false,
+        }
+    }
+
+    /// Creates a request of the `tree` operations.
+    pub(super) fn on_tree(kind: OpKind, path: impl Into<String>) -> Self {
+        Self {
+            is_on_tree: true,
+            ..Self::new(kind, path)
         }
     }
 
@@ -75,7 +76,7 @@ impl LoadRequest {
     /// Returns true if the older `SetWatches` request suffices. It cannot carry persistent watches.
     fn fits_legacy_set_watches(&self) -> bool {
         let is_persistent =
-            |part: &RequestPart| matches!(part.kind, OpKind::Persistent | OpKind::Recursive);
+            |part: &Self| matches!(part.kind, OpKind::Persistent | OpKind::Recursive);
         !self.parts.iter().any(is_persistent)
     }
 
@@ -84,13 +85,21 @@ impl LoadRequest {
             OpKind::Get => OpCode::GetData,
             OpKind::Exists => OpCode::Exists,
             OpKind::Set => OpCode::SetData,
-            OpKind::Create => OpCode::Create,
+            OpKind::Create => match self.reaping {
+                Some(Reaping::Container) => OpCode::CreateContainer,
+                Some(Reaping::TtlMs(_)) => OpCode::CreateTtl,
+                None if self.returns_stat => OpCode::Create2,
+                None => OpCode::Create,
+            },
+            OpKind::GetAcl => OpCode::GetAcl,
+            OpKind::SetAcl => OpCode::SetAcl,
             OpKind::Delete => OpCode::Delete,
             OpKind::Check => OpCode::Check,
             OpKind::Multi => OpCode::Multi,
             OpKind::Sync => OpCode::Sync,
             OpKind::Close => OpCode::CloseSession,
-            OpKind::Children => OpCode::GetChildren2,
+            OpKind::Children if self.returns_stat => OpCode::GetChildren2,
+            OpKind::Children => OpCode::GetChildren,
             OpKind::Persistent | OpKind::Recursive => OpCode::AddWatch,
             OpKind::Rewatch if self.fits_legacy_set_watches() => OpCode::SetWatches,
             OpKind::Rewatch => OpCode::SetWatches2,
@@ -105,7 +114,7 @@ impl LoadRequest {
                 watch: self.watch,
             }
             .encode(out),
-            OpKind::Sync => OptPathRequest {
+            OpKind::Sync | OpKind::GetAcl => OptPathRequest {
                 path: Some(self.path.clone()),
             }
             .encode(out),
@@ -118,21 +127,19 @@ impl LoadRequest {
             OpKind::Rewatch => self.encode_set_watches(out),
             OpKind::Multi => {
                 for part in &self.parts {
-                    let mut request = Self::new(part.kind, part.path.clone());
-                    request.expected = part.expected;
                     MultiHeader {
-                        kind: request.opcode().code(),
+                        kind: part.opcode().code(),
                         done: false,
                         err: -1,
                     }
                     .encode(out);
-                    request.encode(id, out);
+                    part.encode(id, out);
                 }
                 MultiHeader::END.encode(out);
             }
             OpKind::Set => SetDataRequest {
                 path: self.path.clone(),
-                data: Some(encode_value(id)),
+                data: Some(self.data(id)),
                 version: self.expected,
             }
             .encode(out),
@@ -141,13 +148,42 @@ impl LoadRequest {
                 version: self.expected,
             }
             .encode(out),
-            OpKind::Create => CreateRequest {
+            OpKind::SetAcl => SetAclRequest {
                 path: self.path.clone(),
-                data: Some(encode_value(id)),
-                acl: Some(acl_of_write(id)),
-                flags: i32::from(self.ephemeral) + 2 * i32::from(self.sequential),
+                acl: self.acl.map(acl::entries),
+                version: self.expected,
             }
             .encode(out),
+            OpKind::Create => self.encode_create(id, out),
+        }
+    }
+
+    fn data(&self, id: u32) -> Bytes {
+        if self.is_on_tree {
+            encode_tree_value(id)
+        } else {
+            encode_value(id)
+        }
+    }
+
+    fn encode_create(&self, id: u32, out: &mut Writer<'_>) {
+        // The flags are the numbers of ZooKeeper's `CreateMode`.
+        let sequential = i32::from(self.sequential);
+        let flags = match self.reaping {
+            Some(Reaping::Container) => 4,
+            Some(Reaping::TtlMs(_)) => 5 + sequential,
+            None => i32::from(self.ephemeral) + 2 * sequential,
+        };
+
+        CreateRequest {
+            path: self.path.clone(),
+            data: Some(self.data(id)),
+            acl: Some(self.acl.map_or_else(|| acl_of_write(id), acl::entries)),
+            flags,
+        }
+        .encode(out);
+        if let Some(Reaping::TtlMs(ttl_ms)) = self.reaping {
+            out.long(ttl_ms.into());
         }
     }
 
@@ -176,73 +212,6 @@ impl LoadRequest {
         }
     }
 
-    /// Decodes the body of a response whose header has no error.
-    pub(super) fn decode_response(
-        &self,
-        from: &mut Reader<'_>,
-    ) -> Result<ResponseBody, DecodeError> {
-        let mut body = ResponseBody::default();
-        match self.kind {
-            OpKind::Get => {
-                let response = DataResponse::decode(from)?;
-                body.writer_op_id = decode_value(response.data.as_deref());
-                body.stat = Some(response.stat);
-            }
-            OpKind::Exists | OpKind::Set => body.stat = Some(Stat::decode(from)?),
-            OpKind::Children => {
-                let response = ChildrenStatResponse::decode(from)?;
-                body.children = Some(response.children.join(","));
-                body.stat = Some(response.stat);
-            }
-            OpKind::Create => body.created_path = PathResponse::decode(from)?.path,
-            OpKind::Multi => loop {
-                let header = MultiHeader::decode(from)?;
-                if header.done {
-                    break;
-                }
-
-                let mut version = -1;
-                match OpCode::from_code(header.kind) {
-                    Some(OpCode::SetData) => version = Stat::decode(from)?.version,
-                    Some(OpCode::Create) => drop(PathResponse::decode(from)?),
-                    Some(OpCode::Error) => {
-                        let code = from.int("err")?;
-                        // Operations before the failed one report 0, and later ones
-                        // `RuntimeInconsistency`.
-                        if code != 0 && code != -2 {
-                            body.code = code;
-                        }
-                    }
-                    _ => {}
-                }
-                body.multi_result_versions.push(version);
-            },
-            _ => {}
-        }
-        Ok(body)
-    }
-
-    /// Names a field that contradicts this request or the rest of its response.
-    pub(super) fn find_wrong_field(&self, body: &ResponseBody) -> Option<&'static str> {
-        let path_length = self.path.len() + 10 * usize::from(self.sequential);
-        if body
-            .created_path
-            .as_ref()
-            .is_some_and(|it| !it.starts_with(&self.path) || it.len() != path_length)
-        {
-            return Some("path");
-        }
-        if ![0, self.parts.len()].contains(&body.multi_result_versions.len()) {
-            return Some("number of results");
-        }
-        let stat = body.stat?;
-        if stat.data_length as usize != DATA_LENGTH {
-            return Some("dataLength");
-        }
-        let count = body.children.as_ref()?.split_terminator(',').count();
-        (stat.num_children as usize != count).then_some("number of children")
-    }
-
     /// Returns the history line for this request, without the response fields.
     pub(super) fn to_history_line(&self, id: u32) -> OpLine<'_> {
         let mut line = OpLine::new(self.kind);
@@ -262,47 +231,32 @@ impl LoadRequest {
                 kind: part.kind,
                 path: &part.path,
                 expected: part.expected,
-                version: part.version,
+                version: -1,
             })
             .collect();
         line
     }
-}
 
-impl ResponseBody {
-    /// Copies the response's fields and outcome into a history line.
-    pub(super) fn fill_history_line<'a>(&'a self, line: &mut OpLine<'a>, code: i32) {
-        let code = if code == 0 { self.code } else { code };
-        line.outcome = if code == 0 {
-            Outcome::Ok
-        } else {
-            Outcome::Failed(code)
-        };
+    /// Returns the details of the history line, without the response fields.
+    pub(super) fn to_history_details(&self, identity: Identity) -> LineDetails {
+        let parts = self.parts.iter().filter(|_| self.is_on_tree);
+        let parts = parts.map(|part| ZnodeDetails {
+            ephemeral: part.ephemeral,
+            sequential: part.sequential,
+            acl: part.acl,
+            ..ZnodeDetails::default()
+        });
 
-        if let Some(stat) = &self.stat {
-            line.version = stat.version;
-            line.czxid = stat.czxid;
-            line.mzxid = stat.mzxid;
-            line.owner = stat.ephemeral_owner;
+        LineDetails {
+            znode: ZnodeDetails {
+                reaping: self.reaping,
+                acl: self.acl,
+                ..ZnodeDetails::default()
+            },
+            parts: parts.collect(),
+            failed_part: None,
+            identity: self.is_on_tree.then_some(identity),
         }
-        if line.kind == OpKind::Children {
-            line.pzxid = self.stat.map_or(Zxid::ZERO, |stat| stat.pzxid);
-            line.kids = self.children.as_deref();
-        }
-        if line.kind == OpKind::Get {
-            line.value = self.writer_op_id;
-        }
-        if line.sequential {
-            line.made = self.created_path.as_deref();
-        }
-        for (part, version) in line.parts.iter_mut().zip(&self.multi_result_versions) {
-            part.version = *version;
-        }
-    }
-
-    /// Returns the znode's version, if the response has a `Stat`.
-    pub(super) fn version(&self) -> Option<i32> {
-        self.stat.map(|stat| stat.version)
     }
 }
 
@@ -320,9 +274,15 @@ fn acl_of_write(id: u32) -> Vec<Acl> {
 
 /// Returns znode data that encodes the id of the writing operation.
 pub(super) fn encode_value(id: u32) -> Bytes {
-    let mut text = id.to_string().into_bytes();
-    text.resize(DATA_LENGTH, b'.');
-    Bytes::from(text)
+    padded(id, DATA_LENGTH)
+}
+
+fn encode_tree_value(id: u32) -> Bytes {
+    padded(id, TREE_DATA_LENGTHS[id as usize % TREE_DATA_LENGTHS.len()])
+}
+
+fn padded(id: u32, length: usize) -> Bytes {
+    Bytes::from(format!("{id:.<length$}"))
 }
 
 /// Returns the id of the operation that wrote this data, or 0 if the workload did not write it.
@@ -332,13 +292,8 @@ pub(super) fn decode_value(data: Option<&[u8]>) -> u32 {
     std::str::from_utf8(&data[..digits])
         .ok()
         .and_then(|text| text.parse().ok())
-        .filter(|id| encode_value(*id) == data)
+        .filter(|id| encode_value(*id) == data || encode_tree_value(*id) == data)
         .unwrap_or(0)
-}
-
-/// Returns the ephemeral owner, czxid and mzxid of a `Stat`.
-pub(super) fn owner_and_zxids(stat: &Stat) -> (SessionId, Zxid, Zxid) {
-    (stat.ephemeral_owner, stat.czxid, stat.mzxid)
 }
 
 #[cfg(test)]
@@ -347,7 +302,8 @@ mod tests {
 
     #[test]
     fn value_round_trips_through_znode_data() {
-        for id in [1, 77, u32::MAX] {
+        for id in [1, 2, 4, 77, u32::MAX] {
+            assert_eq!(decode_value(Some(&encode_tree_value(id))), id);
             assert_eq!(decode_value(Some(&encode_value(id))), id);
         }
         assert_eq!(
@@ -358,24 +314,5 @@ mod tests {
             ),
             (0, 0, 0)
         );
-    }
-
-    #[test]
-    fn failed_multi_reports_code_of_failing_operation() {
-        let request = LoadRequest::new(OpKind::Multi, "");
-        let mut bytes = Vec::new();
-        let mut out = Writer::new(&mut bytes);
-        for code in [0, -103, -2] {
-            MultiHeader {
-                kind: -1,
-                done: false,
-                err: code,
-            }
-            .encode(&mut out);
-            out.int(code);
-        }
-        MultiHeader::END.encode(&mut out);
-        let body = request.decode_response(&mut Reader::new(&bytes)).unwrap();
-        assert_eq!(body.code, -103);
     }
 }

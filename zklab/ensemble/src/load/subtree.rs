@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
@@ -12,23 +12,25 @@ use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::Zxid;
 use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
 use zkd_proto::prng::Prng;
-use zkd_proto::record::data::Acl;
+use zkd_proto::record::data::{Acl, Stat};
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::proto::{
-    AddWatchRequest, CreateRequest, DataResponse, OptPathRequest, PathWatchRequest,
+    AclResponse, AddWatchRequest, CreateRequest, DataResponse, OptPathRequest, PathWatchRequest,
 };
 use zklab_base::clock::now_us;
 use zklab_base::error::LabError;
-use zklab_check::history::{FinalLine, HistoryLine, OpKind};
+use zklab_check::history::{FinalLine, HistoryLine, LineDetails, OpKind, TREE_DIR};
 use zklab_net::probe::login::{Login, is_lockout};
 use zklab_net::probe::session::{Session, SessionError};
 
 use super::access::{CONNECT_TIMEOUT, ConnectionSettings, describe};
+use super::acl;
 use super::client::BuiltinClient;
 use super::generator::OpGenerator;
 use super::handle::{LoadHandle, READY_TIMEOUT};
 use super::recorder::Recorder;
-use super::request::{self, LoadRequest, RequestPart};
+use super::request::{self, LoadRequest};
+use super::tree::{CONTAINER_PREFIX, TTL_MS, TTL_PREFIX};
 use crate::node::credentials::lockout_error;
 
 /// Name prefix of the workload's root znode, which is created as a sequential znode.
@@ -39,7 +41,7 @@ const SEQUENTIAL: i32 = 2;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of deletes per `multi`, chosen to stay below the 4 KiB that the lab's clients may need
 /// of `jute.maxbuffer`.
-const BATCH_SIZE: usize = 50;
+const BATCH_SIZE: usize = 40;
 
 /// Opens, authenticates and closes a session at one server. The error describes what failed.
 pub async fn probe_server(address: SocketAddr, access: &ConnectionSettings) -> Result<(), String> {
@@ -207,22 +209,25 @@ impl SubtreeClient {
 
     async fn delete_once(&mut self, root: &str) -> Option<()> {
         self.sync(root).await?;
-        // Only the root and its children have children.
+        let tree = format!("{root}/{TREE_DIR}/");
         let mut paths = vec![root.to_owned()];
-        for parent in self.list_children(root).await?.1 {
-            let (_, children) = self.list_children(&parent).await?;
-            paths.push(parent);
-            paths.extend(children);
+        let mut next = 0;
+        while let Some(path) = paths.get(next).cloned() {
+            // Elsewhere, only the root and its children have children.
+            if path.starts_with(&tree) || path[root.len()..].matches('/').count() <= 1 {
+                paths.extend(self.list_children(&path).await?.1);
+            }
+            next += 1;
         }
+
         paths.reverse();
         for batch in paths.chunks(BATCH_SIZE) {
             let mut request = LoadRequest::new(OpKind::Multi, "");
-            request.parts.extend(batch.iter().map(|path| RequestPart {
-                kind: OpKind::Delete,
-                path: path.clone(),
-                expected: -1,
-                version: -1,
-            }));
+            request.parts.extend(
+                batch
+                    .iter()
+                    .map(|path| LoadRequest::new(OpKind::Delete, path)),
+            );
             let body = |out: &mut Writer<'_>| request.encode(0, out);
             // The caller checks the result by looking for the root.
             let _ = self.call(OpCode::Multi, body, |_| Ok(())).await?;
@@ -237,11 +242,12 @@ impl SubtreeClient {
         &mut self,
         root: &str,
         session_timeout: Duration,
-        mut emit: impl FnMut(&HistoryLine<'_>),
+        mut emit: impl FnMut(&HistoryLine<'_>, LineDetails),
     ) -> Option<Zxid> {
         let mut end = self.sync(root).await?;
         self.wait_for_ephemerals(root, session_timeout).await?;
 
+        let tree = format!("{root}/{TREE_DIR}/");
         let mut paths = vec![root.to_owned()];
         while let Some(path) = paths.pop() {
             // A znode that is deleted during the walk is not part of the final state.
@@ -250,18 +256,29 @@ impl SubtreeClient {
             };
             end = end.max(zxid);
 
-            let (owner, czxid, mzxid) = request::owner_and_zxids(&found.stat);
+            let mut details = LineDetails::default();
+            details.znode.stat = Some(found.stat.into());
+            if path.starts_with(&tree) {
+                // A write without a response may still change the znode between the two reads.
+                let read = self
+                    .get_acl(&path)
+                    .await?
+                    .filter(|read| read.stat == found.stat);
+                details.znode.acl = read.map(|read| acl::summarize(&read.acl));
+            }
+
             // No operation in the history wrote the root's data.
             let data = found.data.as_deref().filter(|_| path != root);
-            emit(&HistoryLine::Final(FinalLine {
+            let line = FinalLine {
                 path: &path,
                 value: request::decode_value(data),
                 version: found.stat.version,
-                czxid,
-                mzxid,
-                owner,
+                czxid: found.stat.czxid,
+                mzxid: found.stat.mzxid,
+                owner: found.stat.ephemeral_owner,
                 zxid,
-            }));
+            };
+            emit(&HistoryLine::Final(line), details);
 
             if found.stat.num_children > 0 {
                 let (zxid, children) = self.list_children(&path).await?;
@@ -270,28 +287,81 @@ impl SubtreeClient {
             }
         }
 
-        emit(&HistoryLine::End {
-            zxid: end,
-            at: now_us(),
-        });
+        emit(
+            &HistoryLine::End {
+                zxid: end,
+                at: now_us(),
+            },
+            LineDetails::default(),
+        );
         Some(end)
     }
 
-    /// Waits until all ephemerals are deleted, for at most three session timeouts plus 5 s.
+    /// Waits until the servers have deleted all ephemerals and all znodes that the reaper must
+    /// delete, for at most three session timeouts plus 5 s.
     async fn wait_for_ephemerals(&mut self, root: &str, session_timeout: Duration) -> Option<()> {
         let deadline = Instant::now() + session_timeout * 3 + Duration::from_secs(5);
         let parent = format!("{root}/e");
         let since_us = now_us();
 
+        let reaper_interval = self.access.tree_features.reaper_interval;
+        let is_reaper_fast =
+            reaper_interval.is_some_and(|interval| interval <= session_timeout / 4);
+        let reaped_before = is_reaper_fast.then(SystemTime::now);
+        let mut in_tree = self
+            .find_doomed(&format!("{root}/{TREE_DIR}"), reaped_before)
+            .await?;
+
         loop {
             let during_us = since_us..now_us();
-            let listed = self.list_children(&parent).await?.1.pop();
+            while let Some(path) = in_tree.last()
+                && self
+                    .get_data(path)
+                    .await?
+                    .is_none_or(|(_, found)| !is_doomed(path, &found.stat, reaped_before))
+            {
+                in_tree.pop();
+            }
+
+            let listed = self
+                .list_children(&parent)
+                .await?
+                .1
+                .pop()
+                .or(in_tree.last().cloned());
             if listed.is_none() || Instant::now() >= deadline {
                 self.leftover = listed.map(|path| LeftoverEphemeral { path, during_us });
                 return Some(());
             }
-            sleep(Duration::from_millis(100)).await;
+            sleep(Duration::from_millis(20)).await;
         }
+    }
+
+    /// Returns the znodes at and below `top` that the servers must delete without a request.
+    async fn find_doomed(
+        &mut self,
+        top: &str,
+        reaped_before: Option<SystemTime>,
+    ) -> Option<Vec<String>> {
+        let mut doomed = Vec::new();
+        let mut paths = vec![top.to_owned()];
+        while let Some(path) = paths.pop() {
+            let Some((_, found)) = self.get_data(&path).await? else {
+                continue;
+            };
+
+            if found.stat.num_children > 0 {
+                paths.extend(self.list_children(&path).await?.1);
+            } else if is_doomed(&path, &found.stat, reaped_before) {
+                doomed.push(path);
+            }
+        }
+        Some(doomed)
+    }
+
+    async fn get_acl(&mut self, path: &str) -> Option<Option<AclResponse>> {
+        let response = self.call(OpCode::GetAcl, |out| out.string(path), AclResponse::decode);
+        Some(response.await?.map(|(_, found)| found))
     }
 
     pub(super) async fn sync(&mut self, path: &str) -> Option<Zxid> {
@@ -339,6 +409,19 @@ impl SubtreeClient {
             Err(code) => (code == ErrorCode::NoNode.code()).then_some(None),
         }
     }
+}
+
+/// Returns true for an ephemeral znode. If the reaper is expected to have run after `reaped_before`,
+/// also returns true for an emptied container, and for a znode whose TTL had passed by then.
+fn is_doomed(path: &str, stat: &Stat, reaped_before: Option<SystemTime>) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    let written = SystemTime::UNIX_EPOCH + Duration::from_millis(stat.mtime.unsigned_abs());
+    let is_reaped = |before| {
+        name.starts_with(CONTAINER_PREFIX) && stat.cversion > 0
+            || name.starts_with(TTL_PREFIX)
+                && written + Duration::from_millis(TTL_MS.into()) < before
+    };
+    stat.ephemeral_owner.0 != 0 || stat.num_children == 0 && reaped_before.is_some_and(is_reaped)
 }
 
 fn read_request(path: &str) -> PathWatchRequest {

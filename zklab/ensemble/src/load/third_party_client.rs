@@ -40,7 +40,8 @@ use super::generator::OpGenerator;
 use super::handle::LoadHandle;
 use super::mix::{OpMix, WorkloadOp};
 use super::recorder::Recorder;
-use super::request::{self, LoadRequest, ResponseBody};
+use super::request::{self, LoadRequest};
+use super::response::ResponseBody;
 
 /// Connection number recorded for all connections of a session.
 const RECORDED_CONNECTION_NUMBER: u32 = 1;
@@ -530,7 +531,9 @@ async fn execute(client: Client, request: LoadRequest, id: u32) -> CallResult {
                 | OpKind::Close
                 | OpKind::Persistent
                 | OpKind::Recursive
-                | OpKind::Rewatch => Err(Error::Unimplemented),
+                | OpKind::Rewatch
+                | OpKind::GetAcl
+                | OpKind::SetAcl => Err(Error::Unimplemented),
             };
             body.map(|body| (Ok(body), None))
         }
@@ -631,8 +634,8 @@ async fn multi(client: &Client, request: &LoadRequest, data: &[u8]) -> Result<Re
             }
             _ => None,
         };
-        body.multi_result_versions
-            .push(stat.map_or(-1, |stat| stat.version));
+        body.parts
+            .push(stat.as_ref().map(stat_body).unwrap_or_default());
         // All parts of a multi share one zxid.
         body.zxid = stat.map_or(body.zxid, |stat| Zxid(stat.mzxid));
     }

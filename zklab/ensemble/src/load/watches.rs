@@ -5,7 +5,11 @@ use std::collections::BTreeSet;
 use zkd_proto::ids::Zxid;
 use zklab_check::history::{OpKind, WatchEventType};
 
-use super::request::{LoadRequest, RequestPart};
+use super::request::LoadRequest;
+
+/// Total length of the watched paths up to which the `tree` operations add watches. With the other
+/// watches, `setWatches` then stays below the 4 KiB that the lab may need of `jute.maxbuffer`.
+const PATH_BYTES_MAX: usize = 1500;
 
 /// Active watches of one client, by kind and path.
 #[derive(Debug, Default)]
@@ -64,6 +68,15 @@ impl ActiveWatches {
         }
     }
 
+    /// Returns true if the `tree` operations may add watches.
+    pub(super) fn has_room(&self) -> bool {
+        self.active
+            .iter()
+            .map(|(_, path)| path.len())
+            .sum::<usize>()
+            <= PATH_BYTES_MAX
+    }
+
     /// Removes all watches, because the session has ended.
     pub(super) fn clear(&mut self) {
         self.active.clear();
@@ -71,12 +84,10 @@ impl ActiveWatches {
 
     /// Returns the `setWatches` request that re-registers the watches, or `None` if there are none.
     pub(super) fn set_watches_request(&self, last_zxid: Zxid) -> Option<LoadRequest> {
-        let parts = self.active.iter().map(|(left, path)| RequestPart {
-            kind: left.op_kind(),
-            path: path.clone(),
-            expected: -1,
-            version: -1,
-        });
+        let parts = self
+            .active
+            .iter()
+            .map(|(kind, path)| LoadRequest::new(kind.op_kind(), path));
         let mut request = LoadRequest::new(OpKind::Rewatch, "");
         request.parts = parts.collect();
         request.relative_zxid = last_zxid;

@@ -62,6 +62,16 @@ pub struct EffectiveConfig {
     /// `sessionRequireClientSASLAuth` or `enforce.auth.enabled`.
     #[serde(default)]
     pub requires_authentication: bool,
+    /// Apache ZooKeeper's `enableEagerACLCheck`, with which a server rejects a write out of order.
+    #[serde(default)]
+    pub checks_acls_early: bool,
+    /// `znode.container.checkIntervalMs`, plus the time that `znode.container.maxPerMinute` allows
+    /// for one znode.
+    #[serde(default)]
+    pub reaper_interval_us: u64,
+    /// Whether `znode.container.maxNeverUsedIntervalMs` is set.
+    #[serde(default)]
+    pub reaps_unused_containers: bool,
 }
 
 impl EffectiveConfig {
@@ -114,7 +124,7 @@ impl EffectiveConfig {
             }
         };
 
-        // zkd has no use for these two.
+        // zkd has no use for these.
         let properties = system_properties(&parse_flags(flags), zoo_cfg);
         let flush_delay = properties.get("zookeeper.flushDelay");
         let flush_delay_ms: u32 = flush_delay.and_then(|ms| ms.parse().ok()).unwrap_or(0);
@@ -125,6 +135,7 @@ impl EffectiveConfig {
         effective.lacks_persistent_watches =
             watch_manager.is_some_and(|class| !class.ends_with(".WatchManager"));
         effective.requires_authentication = credentials::is_required(&properties);
+        effective.checks_acls_early = properties.get("zookeeper.enableEagerACLCheck").is_some();
         Some(effective)
     }
 
@@ -180,6 +191,10 @@ impl EffectiveConfig {
             forces_sync: config.force_sync,
             lacks_persistent_watches: false,
             requires_authentication: false,
+            checks_acls_early: false,
+            reaper_interval_us: config.container_check_interval_ms * 1000
+                + 60_000_000 / u64::from(config.container_max_per_minute.max(1)),
+            reaps_unused_containers: config.container_max_never_used_ms > 0,
             has_ttl_znodes: config.extended_types_enabled,
             has_sha1_digests: config.auth.digest_scheme
                 && config.auth.digest_algorithm == DigestAlgorithm::Sha1,

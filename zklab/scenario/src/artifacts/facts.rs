@@ -308,6 +308,10 @@ pub(crate) struct DataFacts {
     pub(crate) logs: Option<CheckResult>,
     /// Each zkd server's first report that its data is not intact.
     pub(crate) damage_reports: BTreeMap<NodeId, String>,
+    /// Whether a server that started during the run had a snapshot with transactions. `None` if the
+    /// servers' files are out of reach.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) has_started_from_snapshot: Option<bool>,
     /// What each server had acknowledged when it exited, if the lab decoded the packets.
     pub(crate) progress_at_exits: Vec<ServerProgress>,
 }

@@ -173,6 +173,8 @@ impl LoadSeries {
                 let name = name.unwrap_or_else(|| node_of(node));
                 self.node_by_connection.insert((*session, *conn), name);
             }
+            // Client 0 abandons its sessions on purpose.
+            HistoryLine::Lost(mark) | HistoryLine::Expired(mark) if mark.client == 0 => {}
             HistoryLine::Lost(mark) => self.lost_us.push(mark.at.saturating_sub(start_us)),
             HistoryLine::Expired(mark) => self.expired_us.push(mark.at.saturating_sub(start_us)),
             HistoryLine::End { .. } => self.is_complete = true,

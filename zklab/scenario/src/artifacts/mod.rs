@@ -21,6 +21,7 @@ pub mod record;
 pub mod recovery;
 mod saved_plan;
 pub mod saved_record;
+pub mod situations;
 pub mod source;
 pub mod summary;
 pub mod timestamp;

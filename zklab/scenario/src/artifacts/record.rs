@@ -118,6 +118,9 @@ pub struct CheckResult {
     pub message: String,
     /// The history lines that demonstrate the violation.
     pub witness: Vec<Value>,
+    /// Lines that show the expected and the received result, and the znode's earlier writes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub explanation: Vec<String>,
 }
 
 /// Reason for skipping the `logs` check on an existing lab, where the check does not apply.
@@ -160,6 +163,7 @@ impl CheckResult {
             ms: 0.0,
             message: why.to_owned(),
             witness: Vec::new(),
+            explanation: Vec::new(),
         }
     }
 

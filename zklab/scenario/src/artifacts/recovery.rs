@@ -7,6 +7,7 @@ use zklab_base::id::NodeId;
 use zklab_base::time_text::format_ms;
 
 use super::coverage::RecoveryCoverage;
+use super::situations::Situations;
 
 /// Response of the ensemble to the steps of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -30,6 +31,9 @@ pub struct Recovery {
     /// The kinds of recovery that the run reached.
     #[serde(default)]
     pub reached: RecoveryCoverage,
+    /// The situations that occurred in the run, and those that did not.
+    #[serde(default, skip_serializing_if = "Situations::is_empty")]
+    pub situations: Situations,
 }
 
 /// Result of an election.
@@ -66,6 +70,7 @@ impl Recovery {
             equal_trees,
             clients: Some(account.describe_clients()),
             reached,
+            situations: Situations::default(),
         }
     }
 

@@ -488,10 +488,25 @@ impl Executor {
     }
 
     async fn compare(&self, status: &Status) -> Option<TreeComparison> {
-        match self.lab.cluster() {
-            Some(cluster) => cluster.compare_trees(status).await,
-            None => trees::compare(status, "/", &self.lab.login()).await,
+        if let Some(cluster) = self.lab.cluster() {
+            return cluster.compare_trees(status).await;
         }
+
+        let login = self.lab.login();
+        let trees = trees::compare(status, "/", &login).await?;
+        let Some(root) = self.load.root() else {
+            return Some(trees);
+        };
+
+        let starts = self.current_facts().await.lab.starts;
+        let mut configs = starts.iter().map(|start| start.config.as_ref());
+        let scope = trees::MetadataScope {
+            root: root.to_owned(),
+            has_only_global_sessions: configs
+                .all(|config| config.is_some_and(|config| !config.has_local_sessions)),
+            login,
+        };
+        Some(trees::compare_metadata(status, trees, &scope).await)
     }
 
     /// Pauses the running applications of the case's own lab, so that they stop writing.

@@ -3,7 +3,8 @@
 use zklab_ensemble::cluster::status::{NodeState, Status};
 use zklab_net::probe::login::Login;
 
-use super::tree_diff;
+pub(crate) use super::metadata_diff::MetadataScope;
+use super::{metadata_diff, tree_diff};
 use crate::artifacts::facts::TreeComparison;
 
 /// Compares the nodes' data trees. Returns `None` unless they are at the same zxid. Reads no
@@ -20,6 +21,35 @@ pub(crate) async fn compare(status: &Status, root: &str, login: &Login) -> Optio
         *znodes = tree_diff::find_differences(status, root, login).await;
     }
     Some(trees)
+}
+
+/// Completes a comparison that has found equal trees by comparing the ACLs and the sessions.
+pub(crate) async fn compare_metadata(
+    status: &Status,
+    trees: TreeComparison,
+    scope: &MetadataScope,
+) -> TreeComparison {
+    let TreeComparison::Equal(zxid, 2..) = trees else {
+        return trees;
+    };
+
+    let serving = status
+        .nodes
+        .iter()
+        .filter(|node| node.state == NodeState::Serving);
+    let servers =
+        Vec::from_iter(serving.filter_map(|node| Some((node.id, node.addr.parse().ok()?))));
+    match metadata_diff::find_differences(&servers, scope).await {
+        Ok(differences) if differences.is_empty() => trees,
+        Ok(differences) => {
+            let (texts, lines) = differences
+                .into_iter()
+                .map(|found| (found.text, found.line))
+                .unzip();
+            TreeComparison::Different(zxid, texts, lines)
+        }
+        Err(why) => TreeComparison::Unreadable(why),
+    }
 }
 
 /// Returns true if every serving node reports a digest of its data tree.

@@ -112,7 +112,7 @@ impl Plan {
             net: scenario.lab.net,
             data: lab.pick(&scenario.lab.data).clone(),
             profile: (!profiles.is_empty()).then(|| lab.pick(profiles).clone()),
-            setup: scenario.lab.setup.clone(),
+            setup: scenario.lab.setup_with(|values| lab.pick(values)),
         };
 
         let mut plan = Self {

@@ -127,7 +127,7 @@ pub(crate) const STEP_KEYS: [&str; 21] = [
 ];
 /// The default operation mix of the workload.
 pub(crate) const DEFAULT_MIX: &str =
-    "set=4,cas=3,get=3,watch=1,create=1,delete=1,seq=1,ephemeral=1,multi=1,sync=1,move=1";
+    "set=4,cas=3,get=3,watch=1,create=1,delete=1,seq=1,ephemeral=1,multi=1,sync=1,move=1,tree=18";
 
 impl Scenario {
     /// Reads and parses a scenario file.

@@ -335,13 +335,40 @@ impl<'a> Value<'a> {
             return Err(self.type_error("a table { … }"));
         };
 
-        let entries = table.iter().map(|(key, (_, node))| {
-            let entry = Self { key, node, ..*self };
-            let flag = entry.boolean().map(|flag| flag.to_string());
-            let value = flag.or_else(|_| entry.scalar())?;
-            Ok((entry, format!("{key}={value}")))
-        });
+        let entries = table
+            .iter()
+            .map(|(key, (_, node))| Self { key, node, ..*self }.key_value_entry(key));
         entries.collect()
+    }
+
+    /// Like [`Self::key_value_entries`], but returns several entries for a key that has a list.
+    pub(crate) fn key_value_choices(&self) -> Result<Vec<Vec<(Self, String)>>, LabError> {
+        let ValueKind::Table(table) = &self.node.kind else {
+            return Ok(self
+                .key_value_entries()?
+                .into_iter()
+                .map(|entry| vec![entry])
+                .collect());
+        };
+
+        let choices = table.iter().map(|(key, (_, node))| {
+            let entry = Self { key, node, ..*self };
+            let candidates = entry.items();
+            if candidates.is_empty() {
+                return Err(entry.type_error("at least one value"));
+            }
+            candidates
+                .into_iter()
+                .map(|candidate| candidate.key_value_entry(key))
+                .collect()
+        });
+        choices.collect()
+    }
+
+    fn key_value_entry(self, key: &str) -> Result<(Self, String), LabError> {
+        let flag = self.boolean().map(|flag| flag.to_string());
+        let value = flag.or_else(|_| self.scalar())?;
+        Ok((self, format!("{key}={value}")))
     }
 
     /// Returns the value as a table whose keys must be among `keys`.

@@ -19,6 +19,8 @@ pub(super) enum ValueType {
     Boolean,
     /// A table with arbitrary keys, or a list of `KEY=VALUE`.
     Pairs,
+    /// Like `Pairs`, but a value of the table may be a list from which the seed chooses.
+    Choices,
 }
 
 impl ValueType {
@@ -39,6 +41,10 @@ impl ValueType {
             Self::Text => json!({ "type": "string" }),
             Self::Texts => json!({ "type": ["string", "array"] }),
             Self::Boolean => json!({ "type": "boolean" }),
+            Self::Choices => json!({
+                "type": ["object", "array"], "items": { "type": "string" },
+                "additionalProperties": { "type": ["string", "number", "boolean", "array"] },
+            }),
             Self::Pairs => json!({
                 "type": ["object", "array"], "items": { "type": "string" },
                 "additionalProperties": { "type": ["string", "number", "boolean"] },

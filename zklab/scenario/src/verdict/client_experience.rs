@@ -86,6 +86,18 @@ impl ClientRecord {
             .copied()
     }
 
+    /// Returns the start of the first wait that ends after `at_us`.
+    fn next_wait_start_us(&self, at_us: u64) -> Option<u64> {
+        let starts = self.requests.iter().filter_map(|kind| {
+            let ended = kind
+                .waits_us
+                .partition_point(|(end_us, _)| *end_us <= at_us);
+            let (end_us, length_us) = kind.waits_us.get(ended)?;
+            Some(end_us.saturating_sub(*length_us))
+        });
+        starts.min()
+    }
+
     fn end_disconnection(&mut self, at_us: u64) {
         let since_us = self.disconnected_us.take().unwrap_or(at_us);
         for kind in &mut self.requests {
@@ -102,6 +114,8 @@ pub(super) struct ClientExperience {
     pub(super) during: Range<u64>,
     clients: BTreeMap<u32, ClientRecord>,
     latencies_us: Vec<u64>,
+    /// Whether a client may be idle for several intervals, because it has sent a burst.
+    has_bursts: bool,
     pub(super) write_pauses: WritePauses,
     /// The time and the description of each connection or session that a client lost.
     pub(super) interruptions: Vec<(u64, String)>,
@@ -121,6 +135,8 @@ impl ClientExperience {
         let mut lines = history.lines().map_while(Result::ok);
         let header = lines.next().and_then(|line| line.parse::<Value>().ok());
         let header = header.unwrap_or_default();
+        all.has_bursts = header["bursts"] == true;
+
         let node_at = |address: &str| {
             let addresses = header["servers"].as_array()?;
             let index = addresses.iter().position(|known| known == address)?;
@@ -308,7 +324,11 @@ impl ClientExperience {
         let mut all = self.latencies_us.clone();
         for client in self.clients.values() {
             for gap in gaps(client.responses_us(), &self.during) {
-                let length_us = gap.end - gap.start;
+                let busy_us = client
+                    .next_wait_start_us(gap.start)
+                    .filter(|_| self.has_bursts)
+                    .map_or(0, |us| us.saturating_sub(interval_us));
+                let length_us = gap.end.saturating_sub(gap.start.max(busy_us));
                 all.extend((1..length_us / interval_us).map(|due| length_us - due * interval_us));
             }
         }

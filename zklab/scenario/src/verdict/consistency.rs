@@ -131,6 +131,9 @@ fn rule_result(
     let result = CheckResult {
         status: CheckStatus::pass_if(counted.broken == 0),
         count: counted.cases,
+        explanation: first
+            .map(|violation| violation.explanation().to_vec())
+            .unwrap_or_default(),
         ..CheckResult::skipped(name, message.map_or("", String::as_str))
     };
     (

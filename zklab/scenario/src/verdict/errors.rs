@@ -51,7 +51,14 @@ fn is_possible(history: &History, op: &Op, code: i32, facts: &RunFacts) -> bool 
         op.kind,
         OpKind::Persistent | OpKind::Recursive | OpKind::Rewatch
     );
+    let identity = history.details_of(op).identity;
     match ErrorCode::from_code(code) {
+        Some(
+            ErrorCode::NoAuth
+            | ErrorCode::NodeExists
+            | ErrorCode::NotEmpty
+            | ErrorCode::NoChildrenForEphemerals,
+        ) if identity.is_some() => op.kind.is_write(),
         Some(ErrorCode::NoNode) => op.kind.is_read() || op.kind.is_write(),
         Some(ErrorCode::NodeExists) => op.kind == OpKind::Create && !op.sequential,
         Some(ErrorCode::BadVersion) => {

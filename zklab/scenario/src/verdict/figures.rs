@@ -156,5 +156,15 @@ fn recovery(run: &RunEvidence, account: &Account) -> Recovery {
     let reload_us = convergence.reload_us.unwrap_or(u64::MAX);
     let events = run.events.iter().filter(|event| event.t_us < reload_us);
     let reached = RecoveryCoverage::of_run(&Vec::from_iter(events.cloned()), run.facts.begin_us);
-    Recovery::new(account, converged, equal_trees, reached)
+    let mut recovery = Recovery::new(account, converged, equal_trees, reached);
+
+    // An earlier release has recorded too little.
+    if run
+        .facts
+        .load_summary()
+        .is_some_and(|load| load.situations.is_some())
+    {
+        recovery.situations = super::situations::collect(&run.events, &run.facts);
+    }
+    recovery
 }

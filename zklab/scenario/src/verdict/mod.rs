@@ -24,6 +24,7 @@ mod older_run;
 mod outages;
 mod repairs;
 mod sessions;
+mod situations;
 mod slow_host;
 mod takeovers;
 

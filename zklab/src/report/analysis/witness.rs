@@ -178,8 +178,8 @@ impl WitnessEntry {
     }
 }
 
-/// Returns the witness of the check that explains a run's verdict, or else the writes that the
-/// verdict mentions.
+/// Returns the witness and the explanation of the check that decides a run's verdict, or else the
+/// writes that the verdict mentions.
 #[must_use]
 pub(crate) fn of_run(run: &RunRecord, load: &LoadSeries) -> Vec<WitnessEntry> {
     let witness = run
@@ -189,10 +189,19 @@ pub(crate) fn of_run(run: &RunRecord, load: &LoadSeries) -> Vec<WitnessEntry> {
         Some([]) | None => &load.named,
         Some(witness) => witness,
     };
-    witness
+    let entries = witness
         .iter()
-        .map(|value| WitnessEntry::of(value, run.lab_start_us, load))
-        .collect()
+        .map(|value| WitnessEntry::of(value, run.lab_start_us, load));
+
+    let explanation = run
+        .root_failed_check()
+        .into_iter()
+        .flat_map(|check| &check.explanation);
+    let explanation = explanation.map(|line| WitnessEntry {
+        asked: line.clone(),
+        ..WitnessEntry::default()
+    });
+    entries.chain(explanation).collect()
 }
 
 /// Formats microseconds as seconds, such as `4.118233`.
@@ -266,6 +275,8 @@ fn op_phrase(op: &str) -> &str {
         "recursive" => "add a persistent recursive watch on",
         "rewatch" => "re-register watches:",
         "close" => "close session",
+        "getacl" => "get the ACL of",
+        "setacl" => "set the ACL of",
         word => word,
     }
 }

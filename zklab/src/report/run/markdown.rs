@@ -291,8 +291,9 @@ fn failure_details(run_dir: &RunData, style: RowStyle) -> String {
     let analysis = RootCause::of(run_dir, &RunTimeline::of(run_dir));
     for (cause, signature) in analysis.causes() {
         let signature = signature.map(|signature| format!(" Signature: {}", code(signature)));
+        let label = if signature.is_some() { "Cause: " } else { "" };
         text += &format!(
-            "Cause: {}.{}\n\n",
+            "{label}{}.{}\n\n",
             cell(&cause),
             signature.unwrap_or_default()
         );

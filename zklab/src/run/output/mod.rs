@@ -10,6 +10,7 @@ use zklab_net::links::NetKind;
 use zklab_net::traffic::count_noun;
 use zklab_scenario::artifacts::omission::Omission;
 use zklab_scenario::artifacts::record::KUBERNETES_NETWORK;
+use zklab_scenario::artifacts::situations::Situations;
 use zklab_scenario::artifacts::summary::Summary;
 use zklab_scenario::spec::expect::NO_OWNER_MAX;
 use zklab_scenario::{Plan, RunRecord, Verdict, shell_path};
@@ -216,7 +217,8 @@ fn failed(
         out.line(&format!("       {line}"));
     }
     for (text, signature) in analysis.causes() {
-        out.sentence(&format!("       cause: {text}"), 9);
+        let label = if signature.is_some() { "cause: " } else { "" };
+        out.sentence(&format!("       {label}{text}"), 9);
         if let Some(signature) = signature {
             out.line(&format!("       signature: {signature}"));
         }
@@ -296,6 +298,16 @@ pub(crate) fn summary(out: &Printer, summary: &Summary, jobs: u8) {
     }
     out.line(&line);
     out.detail(&format!("longest host stall: {}", format_ms(stall)));
+
+    let recoveries = summary
+        .cases
+        .iter()
+        .filter_map(|case| case.recovery.as_ref());
+    if let Some(line) =
+        Situations::describe_missing(recoveries.map(|recovery| &recovery.situations))
+    {
+        out.sentence(&line, 2);
+    }
 
     let totals = Totals {
         unfinished: summary.unfinished,

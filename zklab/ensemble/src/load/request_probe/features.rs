@@ -13,6 +13,7 @@ use zklab_net::probe::session::SessionError;
 
 use crate::cluster::ServerStart;
 use crate::cluster::status::NodeStatus;
+use crate::load::TreeFeatures;
 use crate::node::EffectiveConfig;
 
 /// The numbers of a release of Apache ZooKeeper.
@@ -24,6 +25,10 @@ pub(super) const RELEASE_3_5: Release = [3, 5, 5];
 pub(super) const RELEASE_3_6: Release = [3, 6, 0];
 /// The release that added `whoAmI`.
 const RELEASE_3_7: Release = [3, 7, 0];
+/// The release that lets a connection have watches of several modes on one znode.
+const RELEASE_3_9: Release = [3, 9, 0];
+/// The release that stands for zkd, which has the requests of all.
+const ZKD: Release = [u8::MAX; 3];
 
 /// What all servers must have for a part of the script.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +38,9 @@ pub(super) enum Requirement {
     /// `extendedTypesEnabled` has this value.
     TtlZnodes(bool),
     PersistentWatches,
+    /// Writes are checked against the current ACL. An Apache ZooKeeper 3.8.0 leader uses the old one
+    /// until it has applied a `setACL`, which a follower may acknowledge before that.
+    CurrentAcls,
     /// The `digest` scheme with its default algorithm.
     DigestScheme,
     /// `whoAmI`, and the `digest` scheme.
@@ -67,7 +75,7 @@ impl ServerFeatures {
 
         let configs = starts.iter().map(|start| start.config.clone());
         Self {
-            release: releases.min().unwrap_or([u8::MAX; 3]),
+            release: releases.min().unwrap_or(ZKD),
             configs: configs.collect(),
             login: None,
         }
@@ -90,6 +98,36 @@ impl ServerFeatures {
         })
     }
 
+    /// Returns what the `tree` operations may expect while the releases and settings stay the same.
+    #[must_use]
+    pub fn for_tree(&self, are_clocks_right: bool) -> TreeFeatures {
+        let is_zkd = self.release == ZKD;
+        let has_create2 = self.has(Requirement::Since(RELEASE_3_5));
+
+        // Apache ZooKeeper reads the reaper's interval only from a JVM flag.
+        let intervals = self
+            .configs
+            .iter()
+            .map(|config| Some(config.as_ref()?.reaper_interval_us));
+        let interval_us = intervals
+            .collect::<Option<Vec<u64>>>()
+            .and_then(|all| all.into_iter().max());
+
+        TreeFeatures {
+            has_user: self.has(Requirement::DigestScheme)
+                && self.have_all(|config| !config.checks_acls_early),
+            accepts_anonymous: self.have_all(|config| !config.requires_authentication),
+            enforces_acls: self.has(Requirement::CurrentAcls)
+                && self.have_all(|config| !config.skips_acl),
+            has_create2,
+            has_containers: has_create2 && self.have_all(|config| !config.reaps_unused_containers),
+            has_ttl_znodes: are_clocks_right && self.has(Requirement::TtlZnodes(true)),
+            mixes_watches: self.has(Requirement::Since(RELEASE_3_9)),
+            reaper_interval: interval_us.filter(|_| is_zkd).map(Duration::from_micros),
+            has_only_global_sessions: self.have_all(|config| !config.has_local_sessions),
+        }
+    }
+
     /// Returns true unless the servers skip the checks of ACLs for the script's sessions.
     pub(super) fn checks_acls(&self) -> bool {
         self.login.is_none() && !self.configs.iter().flatten().any(|config| config.skips_acl)
@@ -107,6 +145,7 @@ impl ServerFeatures {
                 self.release >= RELEASE_3_6
                     && self.have_all(|config| !config.lacks_persistent_watches)
             }
+            Requirement::CurrentAcls => self.release == ZKD,
             Requirement::DigestScheme => {
                 self.login.is_none() && self.have_all(|config| config.has_sha1_digests)
             }

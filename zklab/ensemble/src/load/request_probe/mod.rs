@@ -22,7 +22,7 @@ pub use self::error::{ProbeError, ProbeResult};
 pub use self::features::ServerFeatures;
 pub use self::script_client::probe_semantics;
 use super::probe_writer::ABSENT_PATH;
-use super::request::{LoadRequest, RequestPart};
+use super::request::LoadRequest;
 
 /// Opens and resumes a session, sends each kind of request, and closes it. Fails with the name and
 /// the error of the first request that does not get its correct response within `timeout`.
@@ -86,12 +86,9 @@ async fn send_each_kind(
 
 fn request_without_effect(kind: OpKind) -> LoadRequest {
     let mut request = LoadRequest::new(kind, ABSENT_PATH);
-    request.parts.push(RequestPart {
-        kind: OpKind::Set,
-        path: ABSENT_PATH.to_owned(),
-        expected: -1,
-        version: -1,
-    });
+    request
+        .parts
+        .push(LoadRequest::new(OpKind::Set, ABSENT_PATH));
     request
 }
 

@@ -119,14 +119,9 @@ impl ScriptAction {
                     | CloseSession
             )
         };
-        // An Apache ZooKeeper 3.8.0 leader checks a write against the ACL that a pending one replaces.
-        let is_forbidden_write =
-            matches!(self, Request(_, Some(NoAuth))) && self.opcode().is_write();
-
-        pending.iter().all(|(earlier, _)| {
-            let is_overtaken = is_forbidden_write && earlier.opcode() == OpCode::SetAcl;
-            !is_alone(self) && !is_alone(*earlier) && !is_overtaken
-        })
+        pending
+            .iter()
+            .all(|(earlier, _)| !is_alone(self) && !is_alone(*earlier))
     }
 }
 
@@ -146,6 +141,10 @@ const fn fails(request: ScriptRequest, error: ErrorCode) -> ScriptAction {
 #[rustfmt::skip]
 pub(super) const SCRIPT: &[(Requirement, &[ScriptStep])] = &[
     (Requirement::Nothing, BEFORE_RECONNECT),
+    (Requirement::CurrentAcls, &[
+        (fails(SetData("/b", 1, ANY_VERSION), NoAuth), &[]),
+        (fails(Create("/b/child", 0), NoAuth), &[]),
+    ]),
     (Requirement::Nothing, &[(Reconnect, &[]), (ok(Ping), &[])]),
     (Requirement::DigestScheme, &[(ok(Authenticate(PASSWORD)), &[])]),
     (Requirement::Identities, &[(ok(WhoAmI), &[])]),
@@ -242,8 +241,6 @@ const BEFORE_RECONNECT: &[ScriptStep] = &[
     (ok(SetAcl("/b", perms::ADMIN, 0)), &[]),
     (fails(GetData("/b", false), NoAuth), &[]),
     (ok(SetAcl("/b", perms::READ, 1)), &[]),
-    (fails(SetData("/b", 1, ANY_VERSION), NoAuth), &[]),
-    (fails(Create("/b/child", 0), NoAuth), &[]),
     (ok(GetAcl("/b")), &[]),
 
     (ok(Multi(&[Create("/lock", 0), Create("/lock/e", EPHEMERAL)])), &[]),

@@ -4,8 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zklab_base::error::LabError;
-use zklab_ensemble::load::{self, LoadHandle, OpMix};
-use zklab_ensemble::supervisor::protocol::LabInfo;
+use zklab_ensemble::cluster::status::NodeStatus;
+use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::load::request_probe::ServerFeatures;
+use zklab_ensemble::load::{self, LoadHandle, OpMix, TreeFeatures};
+use zklab_ensemble::supervisor::lab_facts::LabFacts;
+use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 
 use super::relay::ClientRoutes;
 use crate::executor::{Executor, canaries};
@@ -42,7 +46,8 @@ pub(super) async fn start(
     let cpu_meter = CpuWaitMeter::start(pids, lab.start_us);
 
     let handle = LoadHandle::default();
-    let load = start_load(run, &lab, &routes, &handle);
+    let features = tree_features(run, &lab, &nodes).await;
+    let load = start_load(run, &lab, &routes, &handle, features);
     stop.limit(wait_for_setup(&handle, load.as_ref())).await;
 
     let mut programs = ProgramRunner::new(info, run.dir.path());
@@ -75,11 +80,37 @@ pub(super) async fn start(
     }
 }
 
+/// Returns what the `tree` operations may expect. That is the least if anything other than the plan
+/// controls the servers, or if a step changes their programs or settings.
+async fn tree_features(run: &CaseRun<'_>, lab: &Lab, nodes: &[NodeStatus]) -> TreeFeatures {
+    let plan = &run.case.plan;
+    let changes_servers = plan.parsed_steps().any(|(_, step)| match &step.request {
+        FaultRequest::Restart(restart) => {
+            restart.server.is_some()
+                || restart.named_server.is_some()
+                || !restart.changes.is_empty()
+        }
+        FaultRequest::Add(add) => add.server.is_some(),
+        _ => false,
+    });
+    if changes_servers || plan.has_commands() || run.driver.test().is_some() || !lab.is_own() {
+        return TreeFeatures::default();
+    }
+
+    let origin_us = lab.start_us;
+    let facts = lab.call::<LabFacts>(Request::Facts { origin_us }).await;
+    let are_clocks_right = plan.first_step_skewing_clock().is_none();
+    let features =
+        facts.map(|facts| ServerFeatures::of(&facts.starts, nodes).for_tree(are_clocks_right));
+    features.unwrap_or_default()
+}
+
 fn start_load(
     run: &CaseRun<'_>,
     lab: &Lab,
     routes: &ClientRoutes<'_>,
     handle: &LoadHandle,
+    tree_features: TreeFeatures,
 ) -> Result<LoadTask, LabError> {
     let plan = &run.case.plan;
     let config = load::LoadConfig {
@@ -95,7 +126,10 @@ fn start_load(
         seed: plan.load_seed(),
     };
     let handle = handle.clone();
-    let access = Arc::new(load::ConnectionSettings::of_lab(&lab.login()));
+    let access = Arc::new(load::ConnectionSettings {
+        tree_features,
+        ..load::ConnectionSettings::of_lab(&lab.login())
+    });
     Ok(tokio::spawn(async move {
         load::run_with(&config, &access, true, &handle).await
     }))

@@ -1,5 +1,7 @@
 //! Records what only the servers' files show: reports of damage, and whether their logs agree.
 
+use std::time::{Duration, SystemTime};
+
 use serde_json::Value;
 use zkd_proto::event::SyncMode;
 use zkd_proto::ids::Zxid;
@@ -37,6 +39,8 @@ pub(super) async fn record(
             facts.data.damage_reports.insert(*node, report.to_owned());
         }
     }
+
+    facts.data.has_started_from_snapshot = Some(has_started_from_snapshot(executor, events));
 
     // An existing lab must keep running, and its trace has other times than the run.
     if lab.existing().is_some() {
@@ -83,6 +87,39 @@ pub(super) async fn record(
         Ok(_) => check_logs(&dirs, &exits::corrupted_nodes(events), &history),
         Err(failure) => CheckResult::skipped(LOGS, &failure.cause),
     });
+}
+
+/// Returns true if a server has a snapshot with transactions that is older than one of its starts
+/// during the steps.
+fn has_started_from_snapshot(executor: &Executor, events: &[LabEvent]) -> bool {
+    let lab = &executor.lab;
+    let mut starts = events.iter().filter(|event| {
+        matches!(event.kind, LabEventKind::NodeSpawned { .. }) && event.t_us >= executor.begin_us
+    });
+
+    starts.any(|start| {
+        let age = Duration::from_micros(lab.timeline_now_us().saturating_sub(start.t_us));
+        let started = SystemTime::now() - age;
+        let dir = start
+            .node
+            .map(|node| lab.node_dir(node).join("data/version-2"));
+        let mut files = dir
+            .into_iter()
+            .flat_map(std::fs::read_dir)
+            .flatten()
+            .flatten();
+
+        files.any(|file| {
+            let name = file.file_name().into_string().unwrap_or_default();
+            let zxid = name
+                .strip_prefix("snapshot.")
+                .and_then(|rest| rest.split('.').next());
+            let zxid = zxid.and_then(|hex| i64::from_str_radix(hex, 16).ok());
+            let written = file.metadata().and_then(|metadata| metadata.modified());
+            zxid.is_some_and(|zxid| Zxid(zxid).counter() > 0)
+                && written.is_ok_and(|written| written < started)
+        })
+    })
 }
 
 /// Returns true if the events have every synchronization of `node`: the lab decoded all packets, or

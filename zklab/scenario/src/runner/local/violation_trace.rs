@@ -102,6 +102,7 @@ mod tests {
             ms: 0.0,
             message: message.to_owned(),
             witness,
+            explanation: Vec::new(),
         };
         let checks = [
             check("pass", "equal at 0x9", Vec::new()),

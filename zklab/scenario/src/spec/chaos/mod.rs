@@ -469,7 +469,8 @@ mod tests {
         let checksum = |nodes, seed| {
             let mut text = String::new();
             for plan in plans(nodes, 0, &[], seed) {
-                let load = (plan.clients, plan.rate, &plan.mix);
+                // A later release has added `tree` to the mix, which changes no fault.
+                let load = (plan.clients, plan.rate, plan.mix.replace(",tree=18", ""));
                 text += &format!("{:?}", (load, &plan.heal, &plan.lab.setup.settings.config));
                 for step in &plan.steps {
                     // These steps run after all others.

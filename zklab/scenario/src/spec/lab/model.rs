@@ -19,6 +19,9 @@ pub struct LabModel {
     pub data: Vec<String>,
     /// Candidate link profiles; empty means no added latency.
     pub profile: Vec<String>,
+    /// The keys of `set` that have a list, each with its candidate values. An entry of `setup` with
+    /// the same key takes precedence.
+    pub setting_choices: Vec<(String, Vec<String>)>,
     /// The options that the seed does not choose.
     pub setup: LabSetup,
 }
@@ -37,8 +40,22 @@ impl LabModel {
             net: NetKind::Auto,
             data: vec!["auto".to_owned()],
             profile: Vec::new(),
+            setting_choices: Vec::new(),
             setup: LabSetup::default(),
         }
+    }
+
+    /// Returns the lab's options, with the value that `choose` selects for each setting with a list.
+    pub(crate) fn setup_with(&self, mut choose: impl FnMut(&[String]) -> &String) -> LabSetup {
+        let mut setup = self.setup.clone();
+        let config = &mut setup.settings.config;
+        for (key, values) in &self.setting_choices {
+            let value = choose(values);
+            if !config.iter().any(|(given, _)| given == key) {
+                config.push((key.clone(), value.clone()));
+            }
+        }
+        setup
     }
 
     /// Describes the lab without a seed, for a command that has no scenario. Takes the largest value
@@ -46,6 +63,7 @@ impl LabModel {
     #[must_use]
     pub fn into_description(self) -> LabDescription {
         let count = |amount: AmountDistribution| u8::try_from(amount.largest()).unwrap_or(u8::MAX);
+        let setup = self.setup_with(|values| &values[0]);
         LabDescription {
             nodes: count(self.nodes),
             observers: count(self.observers),
@@ -53,7 +71,7 @@ impl LabModel {
             net: self.net,
             data: self.data.into_iter().next().unwrap_or_default(),
             profile: self.profile.into_iter().next(),
-            setup: self.setup,
+            setup,
         }
     }
 }

@@ -20,7 +20,8 @@ use super::row::{Flag, LabOption, OverrideNotice, repeatable, switch};
 use super::values::{
     app_pairs, format_path, format_switch, format_time, override_entries, parse_apps,
     parse_candidates, parse_data, parse_net, parse_node_server, parse_pairs, parse_path,
-    parse_port, parse_profile, parse_server, parse_versions, version_pairs, whole_ms_in_us,
+    parse_port, parse_profile, parse_server, parse_settings, parse_versions, version_pairs,
+    whole_ms_in_us,
 };
 use crate::spec::reader::bounded_choice;
 use crate::spec::toml_text::{quoted, render_list, render_pairs};
@@ -219,11 +220,8 @@ pub(super) const OPTIONS: &[LabOption] = &[
     },
     LabOption {
         key: "set",
-        schema: ValueType::Pairs,
-        parse: |value, lab| {
-            lab.setup.settings.config = parse_pairs(value, parse_setting)?;
-            Ok(())
-        },
+        schema: ValueType::Choices,
+        parse: parse_settings,
         format: |lab| render_pairs(&lab.setup.settings.config),
         flags: &[Flag {
             name: "set",

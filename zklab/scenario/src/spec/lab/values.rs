@@ -9,9 +9,11 @@ use zklab_ensemble::cluster::apps::AppRequest;
 use zklab_ensemble::cluster::select::expand_numbers;
 use zklab_ensemble::fault::LinkProfile;
 use zklab_ensemble::fault::amount::Unit;
+use zklab_ensemble::node::settings::parse_setting;
 use zklab_ensemble::supervisor::description::{DATA_KINDS, LabSetup};
 use zklab_net::links::NetKind;
 
+use super::LabModel;
 use crate::spec::reader::{Value, error_at};
 use crate::spec::toml_text::quoted;
 use crate::spec::{paths, private};
@@ -33,6 +35,27 @@ pub(super) fn parse_pairs<T>(
     let entries = table.key_value_entries()?;
     let parse = |(value, text): &(Value<'_>, String)| parse(text).map_err(|why| value.error(why));
     entries.iter().map(parse).collect()
+}
+
+/// Parses `set`, in which a list offers the seed several values for its key.
+pub(super) fn parse_settings(value: &Value<'_>, lab: &mut LabModel) -> Result<(), LabError> {
+    lab.setup.settings.config.clear();
+    for candidates in value.key_value_choices()? {
+        let parse = |(value, text): &(Value<'_>, String)| {
+            parse_setting(text).map_err(|why| value.error(why))
+        };
+        let mut settings = candidates
+            .iter()
+            .map(parse)
+            .collect::<Result<Vec<_>, _>>()?;
+        if let [(key, _), _, ..] = &settings[..] {
+            let values = settings.iter().map(|(_, value)| value.clone());
+            lab.setting_choices.push((key.clone(), values.collect()));
+        } else {
+            lab.setup.settings.config.append(&mut settings);
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn parse_net(value: &Value<'_>) -> Result<NetKind, LabError> {

@@ -25,7 +25,7 @@ pub(super) struct MissingTxns {
 
 /// Returns the paths in a description of a transaction or of a violation.
 fn paths_in(text: &str) -> impl Iterator<Item = &str> {
-    text.split([' ', ',', ';', ':'])
+    text.split([' ', ',', ';', ':', '`'])
         .filter(|word| word.starts_with('/'))
 }
 
@@ -67,13 +67,23 @@ impl MissingTxns {
         };
         let mut named = field("z").chain([&*check.message]).flat_map(zxids);
 
-        // A list of children and a sequence number depend on all znodes that start with the path.
-        let is_prefix =
-            check.rule == Rule::Sequences.name() || field("op").any(|op| op == "children");
-        let is_changed = |path| {
-            self.paths
-                .iter()
-                .any(|changed| changed == path || is_prefix && changed.starts_with(path))
+        // A list of children, a sequence number and a whole `Stat` depend on all znodes that start
+        // with the path. The outcome of a `tree` operation also depends on the parent.
+        let has_field = |key| check.witness.iter().any(|line| line.get(key).is_some());
+        let is_prefix = check.rule == Rule::Sequences.name()
+            || field("op").any(|op| op == "children")
+            || has_field("cv")
+            || has_field("as");
+        let is_changed = |path: &str| {
+            let parent = path
+                .rsplit_once('/')
+                .map(|(parent, _)| parent)
+                .filter(|_| has_field("as"));
+            self.paths.iter().any(|changed| {
+                changed == path
+                    || is_prefix && changed.starts_with(path)
+                    || Some(changed.as_str()) == parent
+            })
         };
 
         Rule::ALL.iter().any(|rule| rule.name() == check.rule)

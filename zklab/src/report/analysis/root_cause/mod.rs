@@ -136,6 +136,8 @@ pub(crate) struct RootCause {
     /// The known causes, worst harm first.
     pub(crate) findings: Vec<Finding>,
     is_worst_harm_explained: bool,
+    /// Whether the worst failed check shows what was expected and what was received.
+    is_self_explanatory: bool,
     /// Whether a server is down after an exit whose cause is among the findings.
     pub(crate) has_explained_exit: bool,
     /// Where the evidence ends, if a failed check, a lost commit or an exit has no known cause.
@@ -191,21 +193,22 @@ impl RootCause {
             .filter(|_| self.is_worst_harm_explained)
     }
 
-    /// Returns the text and the signature of each cause. The first belongs to the worst harm, even
-    /// if it is unknown.
+    /// Returns the text and the signature of each cause. The first belongs to the worst harm. An
+    /// entry without a signature says where the evidence ends, unless the violation explains itself.
     pub(crate) fn causes(&self) -> Vec<(String, Option<&str>)> {
         let mut causes = Vec::from_iter(
             self.findings
                 .iter()
                 .map(|it| (it.text(), Some(&*it.signature))),
         );
-        if let Some(end) = &self.evidence_end {
+        let is_known_enough = self.is_self_explanatory && causes.is_empty() && self.lost.is_none();
+        if let Some(end) = self.evidence_end.as_ref().filter(|_| !is_known_enough) {
             let at = if self.is_worst_harm_explained {
                 causes.len()
             } else {
                 0
             };
-            causes.insert(at, (format!("unknown. {end}"), None));
+            causes.insert(at, (end.clone(), None));
         }
         causes
     }
@@ -346,6 +349,7 @@ impl RootCause {
                     .iter()
                     .map(|it| servers::history(&evidence, it)),
             ),
+            is_self_explanatory: check.is_some_and(|check| !check.explanation.is_empty()),
             has_message_capture: evidence.has_capture_around_write(),
             steps: narrative::all(&evidence, &result.findings),
             write: evidence.write,

@@ -480,7 +480,7 @@ fn harm_without_a_cause_stays_unknown_beside_a_known_one() {
         "an acknowledged write was lost"
     );
     assert_eq!(analysis.cause_text(), None);
-    assert!(analysis.causes()[0].0.starts_with("unknown"));
+    assert_eq!(analysis.causes()[0].1, None);
     // A lesser harm needs a cause too.
     "reads".clone_into(&mut run.run_dir.run.checks[1].rule);
     assert!(

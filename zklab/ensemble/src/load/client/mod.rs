@@ -5,6 +5,8 @@
 //! response and the wire order of watch events and responses. It can also move its session to
 //! another server deliberately.
 
+mod tree_driver;
+
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -13,21 +15,24 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::{SessionId, Xid, Zxid};
-use zkd_proto::jute::{DecodeError, Reader, Writer};
+use zkd_proto::jute::{DecodeError, Reader, Record, Writer};
 use zkd_proto::record::opcode::OpCode;
 use zklab_base::clock::now_us;
 use zklab_base::error::{Exit, LabError};
 use zklab_check::history::{
-    EventLine, HistoryLine, OpKind, OpLine, Outcome, SessionLine, WatchEventType,
+    EventLine, HistoryLine, Identity, OpKind, OpLine, Outcome, SessionLine, WatchEventType,
 };
 use zklab_net::probe::session::{Response, Session, SessionError, SessionEvent, WatchEvent};
 
+use self::tree_driver::TreeDriver;
 use super::access::{CONNECT_TIMEOUT, ConnectionSettings, describe};
+use super::acl;
 use super::generator::OpGenerator;
 use super::handle::LoadHandle;
 use super::mix::{OpMix, WorkloadOp};
 use super::recorder::Recorder;
-use super::request::{LoadRequest, ResponseBody};
+use super::request::LoadRequest;
+use super::response::ResponseBody;
 use super::watches::ActiveWatches;
 
 /// Maximum number of requests in flight per client.
@@ -45,6 +50,16 @@ struct PendingRequest {
     wire_xid: Xid,
     sent_at_us: u64,
     request: LoadRequest,
+}
+
+/// Progress of the client's own end of its session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Closing {
+    No,
+    /// The client sends the close as soon as it can.
+    Due,
+    /// A close has been sent, so the end of the session is no expiry.
+    Sent,
 }
 
 /// Workload client that uses zklab's own protocol implementation.
@@ -65,7 +80,14 @@ pub(super) struct BuiltinClient {
     pending: VecDeque<PendingRequest>,
     last_received: Instant,
     has_pinged_since_last_input: bool,
+    /// Identity of the current connection.
+    identity: Identity,
+    closing: Closing,
+    /// True if the client opens no further session after a close.
+    is_last_session: bool,
     is_closed: bool,
+    /// Set if the mix has the `tree` operations.
+    tree: Option<TreeDriver>,
     /// Server from which the client has just deliberately disconnected.
     deliberately_left_server: Option<SocketAddr>,
     /// Address of the most recently connected server.
@@ -104,7 +126,11 @@ impl BuiltinClient {
             pending: VecDeque::new(),
             last_received: Instant::now(),
             has_pinged_since_last_input: false,
+            identity: Identity::Anonymous,
+            closing: Closing::No,
+            is_last_session: false,
             is_closed: false,
+            tree: None,
             deliberately_left_server: None,
             server: None,
             connect_failure: None,
@@ -123,6 +149,7 @@ impl BuiltinClient {
         let mut due = Instant::now() + interval.mul_f64(f64::from(self.number % 16) / 16.0);
         while !self.is_closed && Instant::now() < handle.deadline() + grace {
             let is_over = Instant::now() >= handle.deadline();
+            self.is_last_session = is_over;
             if !self.session.is_connected() {
                 self.connect().await;
                 if self.session.is_connected()
@@ -137,11 +164,12 @@ impl BuiltinClient {
                 continue;
             }
 
-            if is_over && self.pending.is_empty() {
-                self.send(LoadRequest::new(OpKind::Close, "")).await;
+            let is_closing = is_over || self.closing != Closing::No;
+            if is_closing && self.pending.is_empty() {
+                self.send_close().await;
             }
 
-            let can_send = !is_over && self.pending.len() < IN_FLIGHT_MAX;
+            let can_send = !is_closing && self.pending.len() < IN_FLIGHT_MAX;
             tokio::select! {
                 event = self.session.next_event() => self.on_event(event),
                 () = sleep_until(due), if can_send => {
@@ -303,11 +331,7 @@ impl BuiltinClient {
                 let mark = self.session_line(&node);
                 self.recorder.write(&HistoryLine::Open(mark));
 
-                // Re-register the watches first, so that missed events arrive before any newer
-                // state.
-                if let Some(request) = self.watches.set_watches_request(self.session.last_zxid()) {
-                    self.send(request).await;
-                }
+                self.start_connection(resumed.is_some()).await;
             }
             (Err(SessionError::Expired), Some(expired)) => {
                 let mark = SessionLine {
@@ -315,14 +339,61 @@ impl BuiltinClient {
                     conn: 0,
                     ..self.session_line("")
                 };
-                self.recorder.write(&HistoryLine::Expired(mark));
-                self.watches.clear();
+                if self.closing != Closing::Sent {
+                    self.recorder.write(&HistoryLine::Expired(mark));
+                }
+                self.forget_session();
             }
             (Err(error), _) => {
                 self.connect_failure = Some((address, error));
                 sleep(Duration::from_millis(self.generator.prng.between(5, 40))).await;
             }
         }
+    }
+
+    /// Sends the first requests of a connection.
+    async fn start_connection(&mut self, is_resumed: bool) {
+        self.identity = if self.access.has_credentials() {
+            Identity::Other
+        } else {
+            Identity::Anonymous
+        };
+        if self.is_tree_user() {
+            self.log_in_as_tree_user();
+        }
+        if self.closing != Closing::No {
+            return self.send_close().await;
+        }
+
+        // Re-register the watches first, so that missed events arrive before any newer state.
+        if let Some(request) = self.watches.set_watches_request(self.session.last_zxid()) {
+            self.send(request).await;
+        }
+        self.send_first_tree_requests(is_resumed).await;
+    }
+
+    fn log_in_as_tree_user(&mut self) {
+        self.session
+            .send(OpCode::Auth, |out| acl::login().encode(out));
+        self.identity = Identity::User;
+    }
+
+    /// Sends a close. zkd acknowledges one without a transaction if a resumed connection may not
+    /// delete the session's ephemerals, so the client first becomes the user of their ACLs.
+    async fn send_close(&mut self) {
+        if self.needs_login_to_close() {
+            self.log_in_as_tree_user();
+        }
+        self.closing = Closing::Sent;
+        self.send(LoadRequest::new(OpKind::Close, "")).await;
+    }
+
+    /// Makes the next connection open a new session, unless the client has finished.
+    fn forget_session(&mut self) {
+        self.is_closed |= self.is_last_session && self.closing != Closing::No;
+        self.closing = Closing::No;
+        self.watches.clear();
+        self.session.reset(Default::default());
     }
 
     fn session_id(&self) -> SessionId {
@@ -366,10 +437,12 @@ impl BuiltinClient {
         while let Some(pending) = self.pending.pop_front() {
             let mut line = pending.request.to_history_line(pending.id);
             self.fill_request_fields(&pending, &mut line);
-            self.recorder.record_op(&line);
-            // The response to a close may be lost with the connection. Treat the session as closed
-            // either way.
-            self.is_closed |= pending.request.kind == OpKind::Close;
+            let details = pending.request.to_history_details(self.identity);
+            self.recorder.record_op_with(&line, &details);
+
+            // The response to a close may be lost with the connection. Treat the last session as
+            // closed either way.
+            self.is_closed |= pending.request.kind == OpKind::Close && self.is_last_session;
         }
         let mark = self.session_line("");
         self.recorder.write(&HistoryLine::Lost(mark));
@@ -411,10 +484,10 @@ impl BuiltinClient {
         let (kind, path) = (request.kind.as_str(), &request.path);
         if let Some(field) = request.find_wrong_field(body) {
             self.record_malformed(&format!("a wrong {field} for `{kind} {path}`"));
-        } else if let Some(field) = body
-            .stat
-            .and_then(|stat| self.recorder.compare_stat(path, stat))
-        {
+        } else if let Some(field) = body.stat.and_then(|stat| {
+            self.recorder
+                .compare_stat(body.created_path.as_ref().unwrap_or(path), stat)
+        }) {
             self.record_malformed(&format!("a changed {field} for the same write of {path}"));
         }
     }
@@ -449,7 +522,7 @@ impl BuiltinClient {
     }
 
     fn on_response(&mut self, response: &Response) -> Result<(), DecodeError> {
-        // Only pings are not recorded.
+        // Pings and `auth` requests are not recorded.
         let is_answered = |pending: &PendingRequest| pending.wire_xid == response.xid;
         let Some(index) = self.pending.iter().position(is_answered) else {
             return Ok(());
@@ -472,8 +545,9 @@ impl BuiltinClient {
         line.pos = self.frames_received;
         line.zxid = response.zxid;
         body.fill_history_line(&mut line, response.err);
+        let mut details = pending.request.to_history_details(self.identity);
+        body.fill_history_details(&mut line, &mut details);
 
-        self.is_closed |= line.kind == OpKind::Close && line.outcome == Outcome::Ok;
         match line.outcome {
             Outcome::Ok => self.watches.on_response(&pending.request, true),
             Outcome::Failed(code) if code == ErrorCode::NoNode.code() => {
@@ -482,12 +556,21 @@ impl BuiltinClient {
             _ => {}
         }
 
-        self.recorder.record_op(&line);
-        if let Some(version) = body.version() {
+        self.recorder.record_op_with(&line, &details);
+        let has_closed = line.kind == OpKind::Close && line.outcome == Outcome::Ok;
+
+        if let Some(tree) = self.tree.as_ref().filter(|_| pending.request.is_on_tree) {
+            tree.workload
+                .on_response(&pending.request, body.error_code(response.err), &body);
+        } else if let Some(version) = body.version() {
             self.generator.record_version(pending.request.path, version);
         }
-        if response.err == ErrorCode::SessionExpired.code() {
+
+        if has_closed || response.err == ErrorCode::SessionExpired.code() {
             self.drop_connection();
+        }
+        if has_closed {
+            self.forget_session();
         }
         Ok(())
     }
@@ -507,6 +590,10 @@ impl BuiltinClient {
 
     async fn send_next(&mut self, mix: &OpMix) {
         let work = mix.pick(&mut self.generator.prng);
+        if work == WorkloadOp::Tree {
+            return self.send_burst().await;
+        }
+
         let request = self.generator.generate(work);
         let read_after_sync = (work == WorkloadOp::Sync)
             .then(|| LoadRequest::new(OpKind::Get, self.generator.pick_register_path()));
@@ -516,8 +603,13 @@ impl BuiltinClient {
         }
         // Reconnecting is much more expensive than a request, so only 1 in 4 moves is performed.
         if work == WorkloadOp::Move && self.generator.prng.one_in(4) {
-            self.deliberately_left_server = self.server;
-            self.drop_connection();
+            self.leave_server();
         }
+    }
+
+    /// Closes the connection without waiting for any response.
+    fn leave_server(&mut self) {
+        self.deliberately_left_server = self.server;
+        self.drop_connection();
     }
 }
