@@ -3,6 +3,8 @@
 cargo-mutants itself builds once for each, which takes a day on two cores. Here all are woven into one copy of zkd, and each meets only the
 tests and seeds that reach it. Those that survive are listed in target/mutants/survivors.txt, and the exit code is 1: give each a test,
 remove its code, or put its line below a reason in scripts/mutants.d/harmless.txt.
+
+With --lab, a sample of the mutants of the data tree and the requests meets the lab instead (lab.py).
 """
 
 import argparse
@@ -20,6 +22,7 @@ import sys
 import tempfile
 import time
 
+import lab
 from weave import weave
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -52,10 +55,10 @@ def shown(mutant):
     return f"{file}: {before.lstrip()}«{old} → {mutant['replacement']}»{after}"
 
 
-def listed():
+def listed(files):
     """By number. The `key` of a mutant stays when lines move."""
-    files = [f"--file={crate}/src/{part}/**" for crate in CRATES for part in PARTS]
-    mutants, seen = json.loads(output("cargo", "mutants", "--list", "--json", *PACKAGES, *files)), collections.Counter()
+    files = [f"--file={file}" for file in files]
+    mutants, seen = json.loads(output("cargo", "mutants", "--list", "--json", "--workspace", *files)), collections.Counter()
     for mutant in mutants:
         name = re.sub(r":\d+:\d+:", ":", mutant["name"], count=1)
         seen[name] += 1
@@ -71,7 +74,7 @@ def write_copy(mutants):
         text, path = (ROOT / name).read_bytes(), COPY / name
         if here := {number: mutant for number, mutant in mutants.items() if mutant["file"] == name}:
             text, places[name] = weave(text, here)
-        elif name in [f"{crate}/src/lib.rs" for crate in CRATES]:
+        elif name in [f"{crate}/src/lib.rs" for crate in [*CRATES, "zkd/proto"]]:
             text = b"#![allow(warnings)]\n" + text + b'#[path = "../../../scripts/mutants.d/mutant.rs"]\nmod mutant;\n'
         if not path.exists() or path.read_bytes() != text:
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -89,9 +92,12 @@ def blamed(message, places):
     return numbers
 
 
-def build(mutants):
+TESTS = ["test", "-p", "zkd", "-p", "zkd-runtime", "-p", "zkd-sim", "-p", "zkd-proto", *PACKAGES, "--no-run", "--lib", *(f"--test={suite}" for suite in SUITES)]
+
+
+def build(mutants, words=TESTS):
     """The programs of the tests. Takes out of `mutants` what does not compile."""
-    command = ["cargo", "test", "-p", "zkd", "-p", "zkd-runtime", "-p", "zkd-sim", *PACKAGES, "--no-run", "--lib", *(f"--test={suite}" for suite in SUITES), "--message-format=json"]
+    command = ["cargo", *words, "--message-format=json"]
     while True:
         places = write_copy(mutants)
         woven = {number for file in places.values() for _, _, number in file}
@@ -185,13 +191,46 @@ def report(mutants, verdicts):
     return alive
 
 
+def caught_by_tests(mutants, seconds):
+    """The numbers of the mutants that a Rust test catches."""
+    tests = [test for program in build(dict(mutants)) for test in tests_of(program)]
+    with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
+        hunt = Hunt(dict(zip(tests, pool.map(survey, tests))), seconds)
+        verdicts = pool.map(hunt.verdict, mutants, mutants.values())
+        return {number for number, verdict in zip(mutants, verdicts) if verdict in ("caught", "hung")}
+
+
+def try_on_lab(arguments):
+    everyone = {number: mutant for number, mutant in listed(lab.FILES).items() if re.search(arguments.pattern, mutant["name"])}
+    mutants = {number: everyone[number] for number in lab.draw(list(everyone), arguments.sample, arguments.seed)}
+    print(f"{len(mutants)} of {len(everyone)} mutants", flush=True)
+    subprocess.run(["cargo", "build", "--quiet", "--workspace"], cwd=ROOT, check=True)
+    build(mutants, ["build", "-p", "zkd"])
+
+    programs = lab.Programs(ROOT / "target/debug/zklab", WORK / "build/debug/zkd")
+    verdicts = lab.try_all(programs, {number: mutant["name"] for number, mutant in mutants.items()})
+    survivors = {number: mutants[number] for number, verdict in verdicts.items() if verdict == lab.SURVIVED}
+    if survivors and arguments.seconds:
+        verdicts |= dict.fromkeys(survivors.keys() - caught_by_tests(survivors, arguments.seconds), lab.UNTESTED)
+
+    alive = [number for number, verdict in verdicts.items() if verdict in (lab.SURVIVED, lab.UNREACHED)]
+    (WORK / "survivors.txt").write_text("".join(f"{verdicts[n]} {n}: {mutants[n]['name']}\n{mutants[n]['shown']}\n" for n in alive))
+    return 0 if lab.report(verdicts) else 1
+
+
 def main():
     parser = argparse.ArgumentParser(prog="scripts/mutants", description=__doc__)
     parser.add_argument("pattern", nargs="?", default="", help="only mutants whose file or function matches this regular expression")
     parser.add_argument("--seconds", type=float, default=30, help="of tests for each mutant, the quickest first, and a tenth of seeds (30)")
     parser.add_argument("--again", action="store_true", help="leave out what an earlier run caught")
+    parser.add_argument("--lab", action="store_true", help="try a sample on the lab; with --seconds 0, no Rust test sees the survivors")
+    parser.add_argument("--sample", type=int, default=300, help="with --lab: the number of mutants (300)")
+    parser.add_argument("--seed", type=int, default=1, help="with --lab: the seed of the sample (1)")
     arguments = parser.parse_args()
-    everyone, kept = listed(), WORK / "verdicts.json"
+    if arguments.lab:
+        sys.exit(try_on_lab(arguments))
+
+    everyone, kept = listed(f"{crate}/src/{part}/**" for crate in CRATES for part in PARTS), WORK / "verdicts.json"
     verdicts = json.loads(kept.read_text()) if arguments.again and kept.exists() else {}
     verdicts = {key: verdict for key, verdict in verdicts.items() if verdict in ("caught", "hung", "unviable")}
     harmless = {line for line in HARMLESS.read_text().splitlines() if line and not line.startswith("#")}
