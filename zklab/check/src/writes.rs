@@ -176,12 +176,13 @@ impl<'h> WriteIndex<'h> {
             });
         }
 
-        // If a multi changes a znode more than once, a read shows only the last change.
+        // If a multi changes a znode more than once, a read shows only the last change. A sequential
+        // create has not made a znode that another part names.
         for sighting in self.sightings.get(&index).into_iter().flatten() {
-            let mut last_first = requests.iter_mut().rev();
-            if let Some(request) =
-                last_first.find(|request| self.writes_data(request, sighting.path))
-            {
+            let writers = requests
+                .iter_mut()
+                .filter(|request| self.writes_data(request, sighting.path));
+            if let Some(request) = writers.max_by_key(|request| request.target.is_some()) {
                 request.target = Some(sighting.path);
                 request.version = sighting.version;
             }

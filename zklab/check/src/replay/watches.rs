@@ -334,7 +334,7 @@ impl<'h> Replay<'h, '_> {
         path: PathId,
         what: WatchEventType,
     ) -> impl Iterator<Item = (PathId, WatchMode)> {
-        let first = Some(path).filter(|_| what != WatchEventType::Children);
+        let first = (what != WatchEventType::Children).then_some(path);
         let ancestors = std::iter::successors(first, |path| self.parent(*path));
         let recursive = ancestors.map(|top| (top, WatchMode::Recursive));
         [(path, WatchMode::Persistent)].into_iter().chain(recursive)

@@ -143,6 +143,17 @@ fn sequence_number_counts_deleted_children_and_lost_creates() {
 }
 
 #[test]
+fn lost_multi_can_set_a_sequential_znode_and_create_its_sibling() {
+    let create = r#""op":"create","path":"/a/q-","seq":true,"made":"/a/q-0000000000","val":2"#;
+    let multi = format!(
+        r#""op":"multi","val":3,{LOST},"parts":[{{"op":"set","path":"/a/q-0000000000"}},
+        {{"op":"create","path":"/a/q-","seq":true}}]"#
+    );
+    let read = r#""op":"get","path":"/a/q-0000000000","val":3,"ver":1,"cz":"0x2","mz":"0x3""#;
+    assert_eq!(violated(&history(&[CREATE, create, &multi, read])), []);
+}
+
+#[test]
 fn doubt_ends_with_the_next_write_of_its_session_only_on_zkd() {
     let lost = format!("{RESTRICT},{LOST}");
     let next = r#""op":"create","path":"/b","s":"0x2","conn":2"#;

@@ -180,23 +180,10 @@ pub async fn run_with(
         has_tree.then(|| Arc::new(TreeWorkload::new(&root, access.tree_features, plan.seed)));
 
     let mut header = header(plan, plan.clients - third_party, start_us, &root, keep);
-    header["bursts"] = has_tree.into();
-    header["enforces_acls"] = access.tree_features.enforces_acls.into();
-    header["global_sessions"] = access.tree_features.has_only_global_sessions.into();
-    if let Some(is_zkd) = access.is_zkd {
-        header["fresh_sync"] = is_zkd.into();
-    }
+    add_guarantees(&mut header, access, has_tree);
     writeln!(file, "{header}").doing(write_error)?;
 
-    // No ACL restricts the lab's super user.
-    let is_anonymous =
-        has_tree && access.tree_features.accepts_anonymous && !access.uses_tls_or_auth();
-    let client_access = if is_anonymous {
-        Arc::default()
-    } else {
-        Arc::clone(access)
-    };
-
+    let client_access = builtin_access(access, has_tree);
     let recorder = Arc::new(Recorder::new(file, handle.clone()));
     let new_client = |number: u32, prng: &mut Prng| {
         let mut generator = OpGenerator::new(prng.fork(), root.clone());
@@ -285,6 +272,26 @@ async fn count_write_pauses(recorder: &Recorder, handle: &LoadHandle) {
         tokio::time::sleep(WRITE_PAUSE_INTERVAL).await;
         recorder.count_write_pause(|waits| waits.take_longest_before(until_us));
         recorder.report_open_pause(until_us);
+    }
+}
+
+/// Returns the settings of the built-in clients. They send no credentials if they can, because no
+/// ACL restricts the lab's super user.
+fn builtin_access(access: &Arc<ConnectionSettings>, has_tree: bool) -> Arc<ConnectionSettings> {
+    if has_tree && access.tree_features.accepts_anonymous && !access.uses_tls_or_auth() {
+        Arc::default()
+    } else {
+        Arc::clone(access)
+    }
+}
+
+/// Adds to the header what the checks may assume about the servers and the clients.
+fn add_guarantees(header: &mut serde_json::Value, access: &ConnectionSettings, has_tree: bool) {
+    header["bursts"] = has_tree.into();
+    header["enforces_acls"] = access.tree_features.enforces_acls.into();
+    header["global_sessions"] = access.tree_features.has_only_global_sessions.into();
+    if let Some(is_zkd) = access.is_zkd {
+        header["fresh_sync"] = is_zkd.into();
     }
 }
 

@@ -135,7 +135,7 @@ impl EffectiveConfig {
         effective.lacks_persistent_watches =
             watch_manager.is_some_and(|class| !class.ends_with(".WatchManager"));
         effective.requires_authentication = credentials::is_required(&properties);
-        effective.checks_acls_early = properties.get("zookeeper.enableEagerACLCheck").is_some();
+        effective.checks_acls_early = properties.contains_key("zookeeper.enableEagerACLCheck");
         Some(effective)
     }
 
