@@ -112,6 +112,10 @@ impl Replay<'_, '_> {
                 ..contradiction
             };
             self.report(contradiction, Some(index));
+
+            // The parent's `Stat` may follow either the number or the model.
+            self.edit(parent).counters[kind as usize] = Counter::default();
+            return;
         }
 
         // Other clients may use a parent that the workload has not created.

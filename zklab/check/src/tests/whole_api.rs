@@ -143,6 +143,18 @@ fn sequence_number_counts_deleted_children_and_lost_creates() {
 }
 
 #[test]
+fn wrong_sequence_number_does_not_discredit_the_parent() {
+    let child = r#""op":"create","path":"/a/x","val":2"#;
+    let create = r#""op":"create","path":"/a/q-","seq":true,"made":"/a/q-0000000000""#;
+    let read = r#""op":"exists","path":"/a","ver":0,"cz":"0x1","mz":"0x1","pz":"0x3",
+        "cv":2,"av":0,"nk":2"#;
+    assert_eq!(
+        violated(&history(&[CREATE, child, create, read])),
+        [Rule::Sequences]
+    );
+}
+
+#[test]
 fn lost_multi_can_set_a_sequential_znode_and_create_its_sibling() {
     let create = r#""op":"create","path":"/a/q-","seq":true,"made":"/a/q-0000000000","val":2"#;
     let multi = format!(
