@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 SCENARIO = pathlib.Path(__file__).with_name("lab.toml")
 FILES = [
-    *(f"zkd/state/src/tree/{name}.rs" for name in "acl apply ephemeral frozen loader mod snapshot stream_load".split()),
-    *(f"zkd/state/src/pipeline/prep/{name}.rs" for name in "mod multi close_session".split()),
-    *(f"zkd/state/src/pipeline/read/{name}.rs" for name in "mod set_watches cache".split()),
+    *(f"zkd/state/src/tree/{name}.rs" for name in ["acl", "apply", "ephemeral", "frozen", "loader", "mod", "snapshot", "stream_load"]),
+    *(f"zkd/state/src/pipeline/prep/{name}.rs" for name in ["mod", "multi", "close_session"]),
+    *(f"zkd/state/src/pipeline/read/{name}.rs" for name in ["mod", "set_watches", "cache"]),
     "zkd/proto/src/watch/mod.rs",
 ]
 SEEDS = [1, 2, 3]

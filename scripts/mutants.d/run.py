@@ -58,7 +58,7 @@ def shown(mutant):
 def listed(files):
     """By number. The `key` of a mutant stays when lines move."""
     files = [f"--file={file}" for file in files]
-    mutants, seen = json.loads(output("cargo", "mutants", "--list", "--json", "--workspace", *files)), collections.Counter()
+    mutants, seen = json.loads(output("cargo", "mutants", "--list", "--json", "--package=zkd-proto", *PACKAGES, *files)), collections.Counter()
     for mutant in mutants:
         name = re.sub(r":\d+:\d+:", ":", mutant["name"], count=1)
         seen[name] += 1
