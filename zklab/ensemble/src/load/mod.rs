@@ -168,10 +168,8 @@ pub async fn run_with(
 
     handle.root.get_or_init(|| root.clone());
 
-    let third_party_mix = plan
-        .mix
-        .without_tree()
-        .filter(|_| !access.uses_tls_or_auth());
+    let is_plain = !access.uses_tls_or_auth();
+    let third_party_mix = plan.mix.without_tree().filter(|_| is_plain);
     let third_party = third_party_mix
         .as_ref()
         .map_or(0, |_| plan.via.third_party_count(plan.clients));
@@ -213,10 +211,8 @@ pub async fn run_with(
     let mut clients = JoinSet::new();
     for number in 1..=plan.clients {
         let handle = handle.clone();
-        if let Some(mix) = third_party_mix
-            .clone()
-            .filter(|_| number > plan.clients - third_party)
-        {
+        let is_third_party = number > plan.clients - third_party;
+        if let Some(mix) = third_party_mix.clone().filter(|_| is_third_party) {
             let client = ThirdPartyClient::new(
                 number,
                 &plan.addresses,
