@@ -141,7 +141,7 @@ fn exit_code_of_exec_step_affects_the_verdict() {
     let (code, text) = run("{ id = \"look\", exec = \"echo it is gone; exit 9\" }");
     assert_eq!(code, 7, "{text}");
     assert!(
-        text.contains("step look exit code 9, expected exit code 0"),
+        text.contains("step look: exit code 9 from `echo it is gone; exit 9`"),
         "{text}"
     );
     assert!(text.contains("\n         it is gone\n"), "{text}");

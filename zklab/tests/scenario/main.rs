@@ -89,7 +89,7 @@ fn run_gives_verdict_saves_run_directory_and_cleans_up() {
         "run", file, "--seed", "7", "--net", "loopback", "--junit", "j.xml",
     ]);
     assert_not_failed(&result);
-    assert_eq!(result.1.matches(" s  kill n").count(), 2, "{}", result.1);
+    assert_eq!(result.1.matches(" s  start n").count(), 2, "{}", result.1);
     let last = result
         .1
         .lines()
@@ -518,7 +518,7 @@ fn crashed_application_fails_the_case_and_its_output_is_kept() {
     let lab = LabFixture::new();
     let (code, text) = run_case(&lab, r#", apps = { web = "echo oops; exit 9" }"#, "");
     assert!(
-        code == 7 && text.contains("application web exit code 9"),
+        code == 7 && text.contains("application web: exit code 9"),
         "exit {code}\n{text}"
     );
     let log = std::fs::read_to_string(lab.dir().join("runs/last/apps/web.log")).unwrap();
