@@ -35,6 +35,7 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use zklab_base::error::{ErrorContext, LabError};
+use zklab_ensemble::disk::damage::without_padding;
 
 use self::record::RunRecord;
 use self::saved_record::SavedRecord;
@@ -165,8 +166,7 @@ pub(crate) fn copy_tree(from: &Path, to: &Path) -> Result<(), LabError> {
             copy_tree(&entry.path(), &target)?;
         } else if entry.file_name().to_string_lossy().starts_with("log.") {
             let bytes = fs::read(entry.path()).doing(context)?;
-            let end = bytes.iter().rposition(|byte| *byte != 0);
-            fs::write(&target, &bytes[..end.map_or(0, |last| last + 1)]).doing(context)?;
+            fs::write(&target, without_padding(&bytes)).doing(context)?;
         } else {
             fs::copy(entry.path(), &target).doing(context)?;
         }

@@ -161,7 +161,8 @@ fn take_random<T>(items: &mut Vec<T>, prng: &mut Prng) -> Option<T> {
 }
 
 /// Returns a log without the zeros of its preallocation.
-fn without_padding(log: &[u8]) -> &[u8] {
+#[must_use]
+pub fn without_padding(log: &[u8]) -> &[u8] {
     // Comparing whole blocks is fast even in an unoptimized build.
     let block = log.chunks(BLOCK_BYTES).rposition(has_data);
     let blocks = &log[..log
