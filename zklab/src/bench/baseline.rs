@@ -1,4 +1,7 @@
-//! Measures the baseline ("floor"), either on its own or next to another benchmark.
+//! Measures the baseline, either on its own or next to another benchmark.
+//!
+//! Short trials choose the relays' I/O strategy, which is then measured for as long as a server. The
+//! best of several short runs would omit the host's noise, which the servers' figures include.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,37 +18,125 @@ use super::report::{BenchReport, ComparedServer, Metric, Round, Unit};
 use crate::context::Context;
 use crate::output::progress::Progress;
 
-/// Upper limits for the measurement and warm-up of each relay mode. A relay only has caches to warm
-/// up.
-const MEASUREMENT_DURATION_MAX: Duration = Duration::from_secs(1);
+/// Maximum duration of the trial of each relay mode.
+const TRIAL_DURATION_MAX: Duration = Duration::from_secs(1);
+/// Maximum warm-up of a relay, which only has caches to warm up.
 const WARM_UP_MAX: Duration = Duration::from_millis(100);
 
 /// Name of the baseline's row in reports.
 const BASELINE_ROW_NAME: &str = "floor";
 const BASELINE_NOTE: &str = "The floor is a baseline: local processes that only relay and fsync each \
-    request, with no protocol, data tree or log format. Several I/O strategies are measured, and \
-    the best result is used for each metric.";
+    request, with no protocol, data tree or log format. Short trials choose the fastest of several \
+    I/O strategies, which is then measured for as long as a server.";
 
-/// Runs `bench floor`: measures sequential writes and reads in every relay mode.
-pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<BenchReport, LabError> {
-    let mut candidates = Vec::<ComparedServer>::new();
-    let mut floor = ComparedServer::new(BASELINE_ROW_NAME);
-    for _ in 0..args.rounds {
-        let mut modes = measure_all_modes(context, args, &sequential_plan(args, Workload::Write))?;
-        let reads = measure_all_modes(context, args, &sequential_plan(args, Workload::Read))?;
-        for ((_, round), (_, read)) in modes.iter_mut().zip(reads) {
-            round.put("read_p50", read.figures.get("p50").copied());
-            round.put("read_cpu", read.figures.get("cpu").copied());
+/// The relays of one workload, with the strategy that has won the trials.
+pub(super) struct Baseline {
+    mode: RelayMode,
+    /// The result of each strategy's trial.
+    trials: Vec<(RelayMode, Round)>,
+    rounds: Vec<Round>,
+}
+
+impl Baseline {
+    /// Tries each relay mode on the workload of `plan`, and chooses the fastest.
+    pub(super) fn choose(
+        context: &Context,
+        args: &BenchArgs,
+        plan: &BenchPlan,
+    ) -> Result<Self, LabError> {
+        let trial = BenchPlan {
+            length: plan.length.min(TRIAL_DURATION_MAX),
+            ..plan.clone()
+        };
+        let mut trials = Vec::new();
+        for mode in RelayMode::applicable_modes(plan.work, &dir_on_data_file_system(args)?) {
+            trials.push((mode, measure_mode(context, args, &trial, mode)?));
         }
 
-        floor.rounds.push(best(&modes));
-        let new = modes.iter().skip(candidates.len());
-        candidates.extend(new.map(|(mode, _)| ComparedServer::new(mode.name)));
-        for (side, (_, round)) in candidates.iter_mut().zip(modes) {
-            side.rounds.push(round);
-        }
+        let cost_of = |(_, round): &&(RelayMode, Round)| cost(round, plan.rate.is_some());
+        let fastest = trials
+            .iter()
+            .min_by(|first, second| cost_of(first).total_cmp(&cost_of(second)));
+        Ok(Self {
+            mode: fastest
+                .expect("some relay mode applies to every workload")
+                .0,
+            trials,
+            rounds: Vec::new(),
+        })
     }
-    candidates.push(floor);
+
+    /// Measures the chosen mode for one round, and returns its figures.
+    pub(super) fn measure_round(
+        &mut self,
+        context: &Context,
+        args: &BenchArgs,
+        plan: &BenchPlan,
+    ) -> Result<&Round, LabError> {
+        Ok(self
+            .rounds
+            .push_mut(measure_mode(context, args, plan, self.mode)?))
+    }
+
+    /// Returns the number of rounds that have been measured.
+    pub(super) fn round_count(&self) -> usize {
+        self.rounds.len()
+    }
+
+    fn note(&self) -> String {
+        format!("{BASELINE_NOTE} The fastest was: {}.", self.mode.name)
+    }
+
+    /// Adds the rounds to a report.
+    pub(super) fn add_to(self, report: &mut BenchReport) {
+        report.notes.push(self.note());
+        report.set_baseline(ComparedServer {
+            rounds: self.rounds,
+            ..ComparedServer::new(BASELINE_ROW_NAME)
+        });
+    }
+}
+
+/// Ranks a trial; lower is better. At a fixed rate, the throughput of all modes is the same.
+fn cost(round: &Round, has_fixed_rate: bool) -> f64 {
+    let cost = match has_fixed_rate {
+        true => round.figures.get("p50").copied(),
+        false => round.figures.get("rate").map(|rate| -rate),
+    };
+    cost.unwrap_or(f64::INFINITY)
+}
+
+/// Adds the figures of sequential reads to those of sequential writes.
+fn with_reads(writes: &Round, reads: Option<&Round>) -> Round {
+    let mut round = writes.clone();
+    let read = |key: &str| reads?.figures.get(key).copied();
+    round.put("read_p50", read("p50"));
+    round.put("read_cpu", read("cpu"));
+    round
+}
+
+/// Runs `bench floor`: shows the trial of every relay mode, and measures the fastest.
+pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<BenchReport, LabError> {
+    let write_plan = sequential_plan(args, Workload::Write);
+    let read_plan = sequential_plan(args, Workload::Read);
+    let mut writes = Baseline::choose(context, args, &write_plan)?;
+    let mut reads = Baseline::choose(context, args, &read_plan)?;
+
+    let mut candidates = Vec::new();
+    for (index, (mode, round)) in writes.trials.iter().enumerate() {
+        let read = reads.trials.get(index).map(|(_, round)| round);
+        candidates.push(ComparedServer {
+            rounds: vec![with_reads(round, read)],
+            ..ComparedServer::new(mode.name)
+        });
+    }
+
+    let chosen = candidates.push_mut(ComparedServer::new(BASELINE_ROW_NAME));
+    for _ in 0..args.rounds {
+        let write = writes.measure_round(context, args, &write_plan)?;
+        let read = reads.measure_round(context, args, &read_plan)?;
+        chosen.rounds.push(with_reads(write, Some(read)));
+    }
 
     let kinds = [
         ("p50", "WRITE", "median write latency"),
@@ -55,7 +146,7 @@ pub(super) fn measure(context: &Context, args: &BenchArgs) -> Result<BenchReport
         ("read_cpu", "CPU/READ", "CPU time per read"),
     ];
     let kinds = kinds.map(|(key, head, name)| Metric::new(key, head, name, Unit::Micros));
-    let notes = vec![BASELINE_NOTE.to_owned()];
+    let notes = vec![writes.note()];
     Ok(BenchReport::new(
         args.describe(),
         notes,
@@ -70,24 +161,6 @@ pub(super) fn supports(mode: BenchMode) -> bool {
     matches!(mode, Read | Write | Create | Mix | Multi | Children)
 }
 
-/// Measures one baseline round with the workload of `plan`.
-pub(super) fn measure_round(
-    context: &Context,
-    args: &BenchArgs,
-    plan: &BenchPlan,
-) -> Result<Round, LabError> {
-    Ok(best(&measure_all_modes(context, args, plan)?))
-}
-
-/// Adds the baseline's rounds to a report.
-pub(super) fn add_to_report(report: &mut BenchReport, rounds: Vec<Round>) {
-    report.notes.push(BASELINE_NOTE.to_owned());
-    report.set_baseline(ComparedServer {
-        rounds,
-        ..ComparedServer::new(BASELINE_ROW_NAME)
-    });
-}
-
 /// Adds a baseline for benchmarks that relays cannot run, such as elections. Every time is compared
 /// with a single baseline write or, for idle sessions, a single read.
 pub(super) fn add_single_request_baseline(
@@ -99,12 +172,17 @@ pub(super) fn add_single_request_baseline(
         BenchMode::Idle => (Workload::Read, "read"),
         _ => (Workload::Write, "write"),
     };
-    let one = measure_round(context, args, &sequential_plan(args, work))?.figures;
+    let plan = sequential_plan(args, work);
+    let mut baseline = Baseline::choose(context, args, &plan)?;
+    let one = &baseline.measure_round(context, args, &plan)?.figures;
+
     let mut unit = Round::default();
     for kind in report.kinds.iter().filter(|kind| kind.unit == Unit::Micros) {
         unit.put(&kind.key, one.get(&kind.key).or(one.get("p50")).copied());
     }
-    add_to_report(report, vec![unit; args.rounds as usize]);
+    baseline.rounds = vec![unit; args.rounds as usize];
+    baseline.add_to(report);
+
     let note = format!(
         "The floor cannot run this workload, so its times are those of a single {operation}."
     );
@@ -123,49 +201,43 @@ fn sequential_plan(args: &BenchArgs, work: Workload) -> BenchPlan {
     }
 }
 
-fn measure_all_modes(
+/// Starts the relays in one mode, and runs `plan` on them.
+fn measure_mode(
     context: &Context,
     args: &BenchArgs,
     plan: &BenchPlan,
-) -> Result<Vec<(RelayMode, Round)>, LabError> {
+    mode: RelayMode,
+) -> Result<Round, LabError> {
+    let _progress = Progress::start(&context.out, &format!("baseline: {}", mode.name));
     let dir = dir_on_data_file_system(args)?;
-    let measure = |mode: RelayMode| {
-        let _progress = Progress::start(&context.out, &format!("floor: {}", mode.name));
-        let relays = Relays::start(mode, args.server_count(), &dir, plan)?;
-        let plan = BenchPlan {
-            servers: relays.servers.clone(),
-            keys: 1,
-            length: plan.length.min(MEASUREMENT_DURATION_MAX),
-            warm_up: plan.warm_up.min(WARM_UP_MAX),
-            ..plan.clone()
-        };
-
-        let mut used = ResourceUsage::default();
-        let outcome = zklab_bench::run(&plan, &mut |milestone| match milestone {
-            Milestone::Ready => {}
-            Milestone::Begin | Milestone::End => {
-                used = ResourceUsage::of(&relays.pids()).since(&used)
-            }
-        })?;
-        if outcome.lost > 0 {
-            let cause = format!(
-                "a relay process ({}) lost its client connections",
-                mode.name
-            );
-            return Err(LabError::environment(cause));
-        }
-
-        let mut round = Round::default();
-        // Without any response the latency would be 0, and would be picked as the best.
-        if outcome.ops > 0 {
-            load::put_outcome(&mut round, &outcome);
-            round.put("cpu", used.cpu_us as f64 / outcome.ops as f64);
-        }
-        Ok((mode, round))
+    let relays = Relays::start(mode, args.server_count(), &dir, plan)?;
+    let plan = BenchPlan {
+        servers: relays.servers.clone(),
+        keys: 1,
+        warm_up: plan.warm_up.min(WARM_UP_MAX),
+        ..plan.clone()
     };
 
-    let modes = RelayMode::applicable_modes(plan.work, &dir);
-    modes.into_iter().map(measure).collect()
+    let mut used = ResourceUsage::default();
+    let outcome = zklab_bench::run(&plan, &mut |milestone| match milestone {
+        Milestone::Ready => {}
+        Milestone::Begin | Milestone::End => used = ResourceUsage::of(&relays.pids()).since(&used),
+    })?;
+    if outcome.lost > 0 {
+        let cause = format!(
+            "a relay process ({}) lost its client connections",
+            mode.name
+        );
+        return Err(LabError::environment(cause));
+    }
+
+    let mut round = Round::default();
+    // Without any response the latency would be 0, and would be picked as the best.
+    if outcome.ops > 0 {
+        load::put_outcome(&mut round, &outcome);
+        round.put("cpu", used.cpu_us as f64 / outcome.ops as f64);
+    }
+    Ok(round)
 }
 
 /// Returns a directory on the same file system as the servers' data.
@@ -180,12 +252,25 @@ fn dir_on_data_file_system(args: &BenchArgs) -> Result<PathBuf, LabError> {
     dir.doing(|| format!("cannot find {}", data.display()))
 }
 
-fn best(modes: &[(RelayMode, Round)]) -> Round {
-    let mut best = Round::default();
-    for (key, &value) in modes.iter().flat_map(|(_, round)| &round.figures) {
-        let better = if key == "rate" { f64::max } else { f64::min };
-        let so_far = best.figures.get(key).copied().unwrap_or(value);
-        best.put(key, better(so_far, value));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trial_is_ranked_by_throughput_or_at_a_fixed_rate_by_latency() {
+        let round = |rate: f64, p50: f64| {
+            let mut round = Round::default();
+            round.put("rate", rate);
+            round.put("p50", p50);
+            round
+        };
+        let busy = round(900.0, 70.0);
+        let quick = round(800.0, 60.0);
+
+        assert!(cost(&busy, false) < cost(&quick, false));
+        assert!(cost(&quick, true) < cost(&busy, true));
+        for has_fixed_rate in [false, true] {
+            assert!(cost(&busy, has_fixed_rate) < cost(&Round::default(), has_fixed_rate));
+        }
     }
-    best
 }

@@ -11,6 +11,7 @@ use zklab_bench::{
 };
 
 use super::args::{BenchArgs, BenchMode};
+use super::baseline::Baseline;
 use super::report::{BenchReport, Metric, Round, Unit, UsagePerOp};
 use super::target::BenchTarget;
 use super::{background_metrics, baseline, processes, put_background_stats, run_rounds, warm_up};
@@ -45,7 +46,7 @@ pub(super) fn measure(
     args: &BenchArgs,
     targets: &mut [BenchTarget],
 ) -> Result<BenchReport, LabError> {
-    let mut floors = Vec::new();
+    let mut relays: Option<Baseline> = None;
     let mut has_exceeded_rate = false;
     let sides = run_rounds(context, args, targets, |subject, round, measured| {
         let plan = plan(args, &subject.addresses_leader_first(), u64::from(round));
@@ -61,8 +62,14 @@ pub(super) fn measure(
         let automatic = at_full_load.into_iter().chain(at_rate).reduce(warm_up::sum);
         measured.warm_up = Some(automatic.unwrap_or_else(|| warm_up::fixed_duration_result(&plan)));
 
-        if args.floor && baseline::supports(args.mode) && floors.len() <= round as usize {
-            floors.push(baseline::measure_round(context, args, &plan)?);
+        if args.floor && baseline::supports(args.mode) {
+            let relays = match &mut relays {
+                Some(relays) => relays,
+                None => relays.insert(Baseline::choose(context, args, &plan)?),
+            };
+            if relays.round_count() <= round as usize {
+                relays.measure_round(context, args, &plan)?;
+            }
         }
         Ok(())
     })?;
@@ -75,8 +82,8 @@ pub(super) fn measure(
     }
 
     let mut report = BenchReport::new(args.describe(), notes, kinds, sides);
-    if !floors.is_empty() {
-        baseline::add_to_report(&mut report, floors);
+    if let Some(relays) = relays {
+        relays.add_to(&mut report);
     }
     Ok(report)
 }

@@ -140,7 +140,7 @@ fn election_benchmark_rejects_external_servers() {
 }
 
 #[test]
-fn baseline_is_best_relay_mode_and_leaves_no_files() {
+fn baseline_is_a_new_measurement_of_the_fastest_relay_mode_and_leaves_no_files() {
     let lab = LabFixture::new();
     let dir = tempfile::tempdir_in(lab.dir()).unwrap();
     let args = format!(
@@ -150,14 +150,18 @@ fn baseline_is_best_relay_mode_and_leaves_no_files() {
     let report = bench(&lab, &args);
     let (baseline, modes) = report["sides"].as_array().unwrap().split_last().unwrap();
     assert!(baseline["name"] == "floor" && modes.len() >= 4, "{report}");
+    let rate = |index: &usize| metric(&report, *index, 0, "rate");
+    let fastest = (0..modes.len())
+        .max_by(|first, second| rate(first).total_cmp(&rate(second)))
+        .unwrap();
+    let note = format!(
+        "The fastest was: {}.",
+        modes[fastest]["name"].as_str().unwrap()
+    );
+    assert!(report["notes"].to_string().contains(&note), "{report}");
+    assert_ne!(baseline["rounds"], modes[fastest]["rounds"]);
     for key in ["p50", "cpu", "read_p50"] {
-        let all = modes
-            .iter()
-            .filter_map(|mode| mode["rounds"][0]["figures"][key].as_f64());
-        assert_eq!(
-            all.reduce(f64::min),
-            Some(metric(&report, modes.len(), 0, key))
-        );
+        assert!(metric(&report, modes.len(), 0, key) > 0.0);
     }
     assert_eq!(dir.path().read_dir().unwrap().count(), 0);
     assert!(

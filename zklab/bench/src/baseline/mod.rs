@@ -2,7 +2,7 @@
 //! needs, driven by the same load generator as the servers.
 //!
 //! A slow baseline would flatter every comparison, so there are several implementations
-//! ([`RELAY_MODES`]) and the best result is used.
+//! ([`RELAY_MODES`]) and the fastest is used.
 
 mod connection;
 mod log;

@@ -34,7 +34,11 @@ fn verification_decides_after_the_command_gave_up() {
         assert!(text.contains(part), "{text}");
     }
     let read = |file| std::fs::read_to_string(lab.dir.path().join("runs/last").join(file));
-    assert!(read("lab-files/private/command").unwrap().contains("--verify"));
+    assert!(
+        read("lab-files/private/command")
+            .unwrap()
+            .contains("--verify")
+    );
     assert!(read("report.html").unwrap().contains("&lt;half done&gt;"));
     let log = read("1-drop-request-create/verification.log").unwrap();
     assert!(log.contains("<half done>"), "{log}");
