@@ -74,7 +74,8 @@ impl RunningLog {
             for (position, line) in equals.iter().enumerate() {
                 let at_us = line.at_us();
                 if !is_final(at_us) {
-                    self.unreported_us.get_or_insert(at_us);
+                    let next_us = self.unreported_us.get_or_insert(at_us);
+                    *next_us = line.during_us.start.min(*next_us);
                 } else if at_us >= first_us.max(self.begin_us)
                     && self.reported.insert((at_us, line.kind, position))
                 {

@@ -47,8 +47,8 @@ impl Account {
     pub fn describe_clients(&self) -> String {
         if !self.has_measured_clients() {
             let why = match self.unmeasured.as_slice() {
-                [] if self.has_waits => "no client has connected".to_owned(),
-                [] => "the clients' waits were not recorded".to_owned(),
+                [] if self.has_waits && !self.has_workload => "no client has connected".to_owned(),
+                [] => "no wait of a client was recorded".to_owned(),
                 reasons => reasons.join("; "),
             };
             let pause = self.describe_write_pause().filter(|_| !self.has_waits);
@@ -72,8 +72,7 @@ impl Account {
 
     /// Returns true if the lab has timed at least one client.
     pub fn has_measured_clients(&self) -> bool {
-        let has_seen_client = !self.clients.is_empty() || self.longest_wait().is_some();
-        has_seen_client || self.has_waits && self.has_workload
+        !self.clients.is_empty() || self.longest_wait().is_some()
     }
 
     /// Returns the number of lost sessions, unless the lab has followed no session.

@@ -84,7 +84,14 @@ impl Account {
     /// Returns the lines of the faults, heals, starts and elections.
     pub(crate) fn log_lines(&self) -> Vec<TimelineLine> {
         let mut lines = self.step_lines("");
-        lines.extend(self.steps().flat_map(|step| self.quorum_lines(step)));
+        for step in self.steps() {
+            // An election shares the line of its outage, once that has ended.
+            let open = step.outages.iter().find(|outage| outage.to_us.is_none());
+            let is_final =
+                |line: &TimelineLine| open.is_none_or(|open| line.during_us.start <= open.from_us);
+            lines.extend(self.quorum_lines(step).into_iter().filter(is_final));
+        }
+
         lines.retain(|line| !line.is_detail);
         lines.sort_by_key(TimelineLine::order);
         lines

@@ -58,11 +58,15 @@ impl Account {
         }
 
         let previous_epochs = self.previous_epochs();
+        let are_waits_unknown = !self.has_waits && !self.has_measured_clients();
         let mut rows = Vec::new();
         let mut waits = Vec::new();
         for (set, costs) in &costs_by_set {
             let own_faults = set.iter().map(|index| faults[*index].clone());
-            rows.push(build_row(own_faults.collect(), costs, &previous_epochs));
+            rows.push(CostRow {
+                are_waits_unknown,
+                ..build_row(own_faults.collect(), costs, &previous_epochs)
+            });
             waits.extend(longest_ended_waits(costs));
         }
 

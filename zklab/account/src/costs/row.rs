@@ -26,6 +26,9 @@ pub struct CostRow {
     pub is_quorum_missing: bool,
     /// The longest wait of the clients of each name, the longest first.
     pub waits: Vec<RowWait>,
+    /// Whether the lab could time no client, so that the lack of a wait says nothing.
+    #[serde(default)]
+    pub are_waits_unknown: bool,
     /// Number of lost sessions, by the clients' name.
     pub lost_sessions: BTreeMap<String, usize>,
     /// Lost history, the applications' exits and takeovers, and slow catch-ups.

@@ -14,6 +14,8 @@ pub const COLUMN_TITLES: [&str; 5] = ["at", "fault", "epoch", "no quorum", "clie
 const NAMED_FAULTS_MAX: usize = 3;
 /// Cell for no election, no outage or no notable wait.
 const DASH: &str = "–";
+/// Cell for a wait that the lab could not measure.
+const UNKNOWN: &str = "?";
 
 /// The rows whose commands are equal apart from the selected servers, in time order.
 #[derive(Clone, Debug)]
@@ -122,6 +124,11 @@ impl<'a> CostEntry<'a> {
         let waits = sorted(Figure::of_waits);
 
         let first = self.rows[0];
+        let wait_cell = |index: usize| match first.are_waits_unknown {
+            true => UNKNOWN.to_owned(),
+            false => cell(waits[index]),
+        };
+
         let last_index = self.rows.len() - 1;
         let median_index = last_index / 2;
         let mut median = CostLine {
@@ -130,7 +137,7 @@ impl<'a> CostEntry<'a> {
             figures: [
                 self.epochs(),
                 cell(outages[median_index]),
-                cell(waits[median_index]),
+                wait_cell(median_index),
             ],
         };
         if last_index == 0 {
@@ -151,7 +158,7 @@ impl<'a> CostEntry<'a> {
             figures: [
                 String::new(),
                 cell(outages[last_index]),
-                cell(waits[last_index]),
+                wait_cell(last_index),
             ],
         };
         vec![median, worst]

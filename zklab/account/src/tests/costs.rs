@@ -431,3 +431,35 @@ fn running_log_has_each_line_of_the_timeline_once_at_any_pace() {
         );
     }
 }
+
+#[test]
+fn running_log_holds_an_election_back_until_its_outage_has_ended() {
+    let mut lab = RecordedLab::new(3, "zkd");
+    lab.kill(1000, 3);
+    (1..=2).for_each(|node| lab.leave(1003, node));
+    lab.serve(1100, 2, "leader", 2);
+    lab.add(1100, 0, "lab", "epoch.bumped", json!({"from": 1, "to": 2}));
+    lab.serve(1500, 1, "follower", 2);
+
+    let mut log = RunningLog::new(500_000);
+    log.extend(lab.events);
+    let lines = [1_400_000, 2_000_000].map(|until_us| log.take_lines(until_us));
+    let texts = Vec::from_iter(lines.iter().flatten().map(|line| &line.text));
+    assert_eq!(
+        texts,
+        ["kill n3", "n2 leads epoch 2, after 500 ms without a quorum"]
+    );
+}
+
+#[test]
+fn wait_is_unknown_only_if_no_client_could_be_timed() {
+    for (has_client, cell) in [(false, "?"), (true, "–")] {
+        let mut lab = RecordedLab::new(3, "zkd");
+        lab.harmless_fault("f", 1000..2000);
+        unmeasured(&mut lab);
+        if has_client {
+            connect(&mut lab);
+        }
+        assert_eq!(lab.table(), [format!("1000|f|–|–|{cell}")]);
+    }
+}

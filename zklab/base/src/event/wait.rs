@@ -68,6 +68,8 @@ pub struct LostSession {
     pub from_us: u64,
     /// One session timeout later, or the time at which the loss showed, if that is earlier.
     pub to_us: u64,
+    /// The negotiated session timeout.
+    pub timeout_us: u64,
 }
 
 impl LostSession {
@@ -90,6 +92,7 @@ impl LostSession {
             client: client.clone(),
             from_us,
             to_us: event.t_us.min(from_us.saturating_add(*timeout_us)),
+            timeout_us: *timeout_us,
         })
     }
 }

@@ -344,8 +344,8 @@ impl Ensemble {
             expected
         };
 
-        if let Some(links) = self.net.links() {
-            links.waits().on_clients_exited(network_slot(index));
+        if let Some(meter) = self.wait_meter.get() {
+            meter.on_clients_exited(network_slot(index));
         }
 
         let kind = LabEventKind::AppEnded {

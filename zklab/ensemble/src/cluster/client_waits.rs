@@ -1,6 +1,7 @@
 //! Records the waits and the lost sessions that the network measures as events of the lab.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -55,25 +56,31 @@ impl RecordedWaits {
 
 impl Ensemble {
     /// Starts to measure the clients' waits, or records why the lab does not.
-    pub(crate) fn measure_client_waits(&self) {
-        let apps = (self.apps.iter()).map(|app| (app.place, app.request.name.as_str()));
-        match self.net.links() {
-            Some(links) => links.waits().enable(apps),
-            None => self.record_unmeasured(
-                "the clients' waits were not measured: the loopback network does not carry their \
-                 connections; `--net proxy` does",
-            ),
-        }
+    pub(crate) fn measure_client_waits(self: &Arc<Self>) {
+        let meter = match self.net.links() {
+            Some(links) => Arc::clone(links.waits()),
+            // On the loopback network, only the relay carries the clients' bytes.
+            None if self.relay().trace_path().is_some() => Arc::default(),
+            None => {
+                return self.record_unmeasured(
+                    "the clients' waits were not measured: the loopback network does not carry \
+                     their connections; `--net proxy` does",
+                );
+            }
+        };
+
+        meter.enable((self.apps.iter()).map(|app| (app.place, app.request.name.as_str())));
+        self.wait_meter.get_or_init(|| meter);
     }
 
     /// Records the waits that have ended and the changes of sessions since the last call.
     pub(crate) fn record_client_waits(&self) {
-        let Some(links) = self.net.links() else {
+        let Some(meter) = self.wait_meter.get() else {
             return;
         };
         let has_faults = !self.active_faults().is_empty();
         let mut live = self.live_account();
-        let reports = (links.waits()).take_reports(has_faults || !live.state.has_quorum());
+        let reports = meter.take_reports(has_faults || !live.state.has_quorum());
 
         for wait in reports.waits() {
             let changed_us = live.changed_us;
@@ -86,7 +93,7 @@ impl Ensemble {
             self.event_log.push(at_us, None, EventSource::Client, kind);
         }
 
-        for reason in links.waits().hidden() {
+        for reason in meter.hidden() {
             if live.waits.hidden.insert(reason) {
                 self.record_unmeasured(match reason {
                     HiddenWaits::Tls => "the waits of clients that use TLS were not measured",
@@ -102,20 +109,20 @@ impl Ensemble {
     /// Returns the longest wait that has not ended, by server and client name, on the event
     /// timeline.
     pub(super) fn pending_waits(&self) -> Vec<ClientWait> {
-        let Some(links) = self.net.links() else {
+        let Some(meter) = self.wait_meter.get() else {
             return Vec::new();
         };
 
         // This ends the waits of the clients that have just exited.
         self.record_client_waits();
-        let pending = links.waits().pending();
+        let pending = meter.pending();
         Vec::from_iter((pending.waits()).map(|wait| self.on_event_timeline(wait.clone())))
     }
 
     /// Waits until every client has returned, or for as long as the lab expects one.
     pub(crate) async fn await_clients(&self) {
         let start = Instant::now();
-        while let Some(limit) = (self.net.links()).and_then(|links| links.waits().expected_for())
+        while let Some(limit) = self.wait_meter.get().and_then(|meter| meter.expected_for())
             && start.elapsed() < limit
         {
             sleep(RETURN_CHECK_INTERVAL).await;
@@ -124,12 +131,12 @@ impl Ensemble {
 
     /// Returns the events that complete a run which ends now. The lab keeps following the clients.
     pub(crate) fn unfinished_waits(&self) -> UnfinishedWaits {
-        let Some(links) = self.net.links() else {
+        let Some(meter) = self.wait_meter.get() else {
             return UnfinishedWaits::default();
         };
 
         self.record_client_waits();
-        let reports = links.waits().unfinished();
+        let reports = meter.unfinished();
         self.record_client_waits();
 
         let waits = (reports.waits()).map(|wait| (wait.to_us, Some(wait.node), event_of(wait)));

@@ -45,6 +45,7 @@ use zklab_base::event::{EventSource, FaultKind, HexZxid, LabEventKind, Role};
 use zklab_base::exit_reason::ExitReason;
 use zklab_base::id::NodeId;
 use zklab_net::links::Network;
+use zklab_net::links::waits::WaitMeter;
 use zklab_net::probe::feed::FeedReader;
 use zklab_net::probe::login::Login;
 use zklab_net::relay::Relay;
@@ -183,6 +184,8 @@ pub struct Ensemble {
     members: LabNodes,
     node_settings: Mutex<BTreeMap<NodeId, NodeSettings>>,
     relay: OnceLock<Arc<Relay>>,
+    /// The meter of the clients' waits, unless the lab does not measure them.
+    wait_meter: OnceLock<Arc<WaitMeter>>,
     observed: Mutex<ObservedState>,
     account: Mutex<LiveAccount>,
     faults: Mutex<FaultRegistry>,
@@ -241,6 +244,7 @@ impl Ensemble {
             members: LabNodes::new(nodes),
             node_settings: Mutex::default(),
             relay: OnceLock::new(),
+            wait_meter: OnceLock::new(),
             has_added_interception: AtomicBool::new(false),
             event_log: EventLog::new(&spec.name, start_us),
             spec,

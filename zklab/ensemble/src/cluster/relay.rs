@@ -70,7 +70,7 @@ impl RelayHost for RelayHostAdapter {
     }
 
     fn waits(&self) -> Option<Arc<WaitMeter>> {
-        Some(Arc::clone(self.0.upgrade()?.net.links()?.waits()))
+        self.0.upgrade()?.wait_meter.get().cloned()
     }
 
     fn app_name(&self, endpoint: usize) -> Option<String> {

@@ -18,7 +18,7 @@ impl Executor {
         }
     }
 
-    /// Adds the waits that are still open to the run's events, as lower bounds. Only the first call
+    /// Adds the waits that are still open to the run's events. Only the first call
     /// does that, because the run's report ends there.
     pub(crate) async fn record_unfinished_waits(&self) {
         let is_repeated = std::mem::replace(&mut self.records().has_unfinished_waits, true);

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use zklab_account::fault_periods::FaultPeriods;
-use zklab_base::event::{FaultDetails, LabEvent, LabEventKind, WORKLOAD_CLIENT};
+use zklab_base::event::{ClientWait, FaultDetails, LabEvent, LabEventKind, WORKLOAD_CLIENT};
 use zklab_ensemble::fault::links::partition::PartitionStyle;
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::supervisor::command_log::AppPresence;
@@ -46,13 +46,19 @@ struct FinishedRun<'a> {
     faults: FaultPeriods,
     /// When each of the user's programs first had a session, by its name as a client.
     first_sessions_us: BTreeMap<String, u64>,
+    /// When one of the user's programs first began to wait, with or without a session.
+    first_wait_us: Option<u64>,
 }
 
 impl Executor {
     /// Returns what the steps of the plan have left untested.
     pub(crate) async fn find_untested(&self, events: &[LabEvent]) -> UntestedParts {
         let first_sessions_us = self.first_sessions_us(events).await;
+        let waits = events.iter().filter_map(ClientWait::of_event);
+        let of_programs = waits.filter(|wait| wait.client != WORKLOAD_CLIENT);
+
         let run = FinishedRun {
+            first_wait_us: of_programs.map(|wait| wait.from_us).min(),
             plan: &self.plan,
             sent: &self.records().sent_steps,
             faults: FaultPeriods::of(events),
@@ -180,7 +186,9 @@ impl FinishedRun<'_> {
         let ends_us = faults.filter(is_on_servers).map(|fault| self.end_us(fault));
         let last_end_us = ends_us.map(|us| us.unwrap_or(u64::MAX)).max()?;
 
-        let has_met_fault = self.first_sessions_us.values().any(|us| *us < last_end_us);
+        // A program that starts during a fault meets it while it waits for its first session.
+        let mut contacts_us = self.first_sessions_us.values().chain(&self.first_wait_us);
+        let has_met_fault = contacts_us.any(|us| *us < last_end_us);
         (!has_met_fault).then(|| {
             format!(
                 "no application had a session before the last fault on a server ended; start with \

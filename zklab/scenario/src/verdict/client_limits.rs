@@ -80,6 +80,7 @@ mod tests {
                 client: losing.to_owned(),
                 from_us: 1,
                 to_us: 5,
+                timeout_us: 4,
             }],
             ..Account::default()
         }

@@ -89,7 +89,7 @@ fn blame_host(
         long_write_pauses,
         session_timeout_us: facts.setup.session_timeout_us,
         app_silences: Vec::from_iter(
-            app_losses(&figures.account).map(|loss| loss.from_us..loss.to_us),
+            app_losses(&figures.account).map(|loss| (loss.from_us..loss.to_us, loss.timeout_us)),
         ),
         leader_timeout_us: rules.allowed.leader_timeout_us,
     };

@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 
-use zklab_account::length_us;
 use zklab_base::event::{LabEvent, LabEventKind};
 use zklab_ensemble::observe::stall::LostTime;
 
@@ -23,8 +22,9 @@ pub(crate) struct HostDelays {
     /// The start of each election that replaced a running leader.
     pub(crate) election_times_us: Vec<u64>,
     pub(crate) session_timeout_us: u64,
-    /// For each session that a program of the user has lost, the silence that has ended it.
-    pub(crate) app_silences: Vec<Range<u64>>,
+    /// For each session that a program of the user has lost, the silence before the loss, and the
+    /// session's timeout.
+    pub(crate) app_silences: Vec<(Range<u64>, u64)>,
     /// Silence after which the followers give up their leader.
     pub(crate) leader_timeout_us: u64,
 }
@@ -46,8 +46,9 @@ impl HostDelays {
             } => self.explain_duration(during, limit_us, got_us?),
             Timing::Sessions => self.explain_timeout(&self.workload, self.session_timeout_us),
             Timing::AppSessions { extra } => {
-                let explain =
-                    |silence: &Range<u64>| self.explain_timeout(silence, length_us(silence));
+                let explain = |(silence, timeout_us): &(Range<u64>, u64)| {
+                    self.explain_timeout(silence, *timeout_us)
+                };
                 most_if_enough(
                     self.app_silences.iter().filter_map(explain).collect(),
                     extra,
@@ -155,7 +156,7 @@ mod tests {
             long_write_pauses: Vec::new(),
             election_times_us: vec![5_100, 9_000],
             session_timeout_us: 3_000,
-            app_silences: vec![1_000..1_600, 6_000..9_000],
+            app_silences: vec![(1_000..1_600, 600), (6_000..9_000, 3_000)],
             leader_timeout_us: 900,
         }
     }

@@ -16,7 +16,7 @@ fn run_with(count: u64, mut run: Value) -> RunRecord {
             "healed_us": at_us + 1_000_000, "outages": [outage], "is_crash": number == 3});
         json!({"from_us": at_us, "to_us": at_us + 1_000_000, "steps": [step]})
     });
-    run["account"] = json!({"v": 1, "settings": ["forceSync=no"], "end_us": 100_000_000,
+    run["account"] = json!({"v": 1, "has_waits": true, "settings": ["forceSync=no"], "end_us": 100_000_000,
         "incidents": Vec::from_iter(incidents),
         "longest_write_pause_us": {"start": 20_000_100, "end": 20_900_000}});
     partial_record(run)

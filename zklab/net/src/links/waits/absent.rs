@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::client::{Client, RequestKind, WaitStart};
+use super::client::{Client, WaitStart};
 use super::log::{ClientLog, ClientReports};
 use super::owner::OwnerId;
 use super::recent::RecentSessions;
@@ -17,8 +17,9 @@ pub(super) const WAITING_MAX: usize = 1 << 16;
 pub(super) struct WaitingClient {
     pub(super) client: Client,
     pub(super) start: WaitStart,
-    /// The most significant request that the client's last connection has left unanswered.
-    pub(super) lost_request: RequestKind,
+    /// Whether a new session of the owner has continued this client. That may have been another
+    /// client of the same program, so this one can still resume its session.
+    pub(super) is_replaced: bool,
     /// The end of the client's last connection, with or without a session.
     pub(super) last_attempt_us: u64,
     /// The last time at which the owner was seen to run.
@@ -30,15 +31,24 @@ impl WaitingClient {
         Self {
             client,
             start,
-            lost_request: RequestKind::Internal,
+            is_replaced: false,
             last_attempt_us: at_us,
             seen_running_us: 0,
         }
     }
 
-    fn expected_for_us(&self) -> u64 {
-        self.client.timeout_us.max(EXPECTED_MIN_US)
+    /// Returns the client as it remains while a copy continues with a new session.
+    pub(super) fn replaced(&self) -> Self {
+        Self {
+            is_replaced: true,
+            ..Self::new(self.client.clone(), self.start, self.last_attempt_us)
+        }
     }
+}
+
+/// Returns the time for which a client is expected while nothing keeps it away.
+pub(super) fn expected_for_us(client: &Client) -> u64 {
+    client.timeout_us.max(EXPECTED_MIN_US)
 }
 
 /// The clients without a connection.
@@ -50,7 +60,7 @@ pub(super) struct AbsentClients {
     /// The clients that do not wait, but may resume their sessions.
     departed: RecentSessions<Client>,
     /// The last time at which a fault was active or the quorum was missing.
-    disturbed_us: u64,
+    pub(super) disturbed_us: u64,
 }
 
 impl AbsentClients {
@@ -88,7 +98,9 @@ impl AbsentClients {
     }
 
     fn stop_expecting(&mut self, waiting: WaitingClient, at_us: u64, log: &mut ClientLog) {
-        (log.reports).add_lower_bound(&waiting.client, waiting.start, waiting.last_attempt_us);
+        if !waiting.is_replaced {
+            (log.reports).add_lower_bound(&waiting.client, waiting.start, waiting.last_attempt_us);
+        }
         self.add_departed(waiting.client, at_us, log);
     }
 
@@ -98,7 +110,12 @@ impl AbsentClients {
         session: i64,
         attempt: WaitStart,
     ) -> Option<WaitingClient> {
-        self.waiting.remove(&(session, 0)).or_else(|| {
+        let waiting = self.waiting.remove(&(session, 0));
+        let returned = waiting.map(|waiting| WaitingClient {
+            is_replaced: false,
+            ..waiting
+        });
+        returned.or_else(|| {
             let client = self.departed.remove(session)?;
             Some(WaitingClient::new(client, attempt, attempt.at_us))
         })
@@ -107,7 +124,9 @@ impl AbsentClients {
     /// Removes the owner's client that a new session continues: the one that has waited longest.
     /// Clients that need a new session come before those that can still resume theirs.
     pub(super) fn take_by_owner(&mut self, owner: OwnerId, now_us: u64) -> Option<WaitingClient> {
-        let own = (self.waiting.iter()).filter(|(_, other)| other.client.owner.id == Some(owner));
+        let is_own =
+            |other: &WaitingClient| !other.is_replaced && other.client.owner.id == Some(owner);
+        let own = (self.waiting.iter()).filter(|(_, other)| is_own(other));
         let (&key, _) = own.min_by_key(|(_, waiting)| {
             let client = &waiting.client;
             (
@@ -131,7 +150,11 @@ impl AbsentClients {
         let is_own = |_: &_, waiting: &mut WaitingClient| waiting.client.owner.id == Some(owner);
         for (_, waiting) in Vec::from_iter(self.waiting.extract_if(.., is_own)) {
             let to_us = exit_us.unwrap_or(waiting.seen_running_us.max(waiting.last_attempt_us));
-            log.reports.add_wait(&waiting.client, waiting.start, to_us);
+            if waiting.is_replaced {
+                log.record_loss(&waiting.client, to_us);
+            } else {
+                log.reports.add_wait(&waiting.client, waiting.start, to_us);
+            }
             self.add_departed(waiting.client, to_us, log);
         }
     }
@@ -146,21 +169,27 @@ impl AbsentClients {
         let disturbed_us = self.disturbed_us;
         let is_late = |_: &_, waiting: &mut WaitingClient| {
             waiting.seen_running_us = now_us;
-            now_us >= disturbed_us.max(waiting.last_attempt_us) + waiting.expected_for_us()
+            if waiting.is_replaced && waiting.client.is_overdue(now_us) {
+                log.record_loss(&waiting.client, now_us);
+            }
+            now_us >= disturbed_us.max(waiting.last_attempt_us) + expected_for_us(&waiting.client)
         };
         for (_, waiting) in Vec::from_iter(self.waiting.extract_if(.., is_late)) {
             self.stop_expecting(waiting, now_us, log);
         }
     }
 
-    /// Returns the longest time for which a waiting client is expected, if any client waits.
-    pub(super) fn expected_for_us(&self) -> Option<u64> {
-        (self.waiting.values().map(WaitingClient::expected_for_us)).max()
+    /// Returns the clients that may still return. One that was replaced may until its session is lost.
+    pub(super) fn expected<'a>(&'a self, log: &'a ClientLog) -> impl Iterator<Item = &'a Client> {
+        let is_gone =
+            |waiting: &WaitingClient| waiting.is_replaced && log.is_lost(waiting.client.session);
+        let expected = (self.waiting.values()).filter(move |waiting| !is_gone(waiting));
+        expected.map(|waiting| &waiting.client)
     }
 
     /// Adds the waits so far. A client with an unknown owner may have exited since its last attempt.
     pub(super) fn add_open_waits(&self, now_us: u64, reports: &mut ClientReports) {
-        for waiting in self.waiting.values() {
+        for waiting in self.waiting.values().filter(|waiting| !waiting.is_replaced) {
             let client = &waiting.client;
             match client.owner.id {
                 Some(_) => reports.add_wait(client, waiting.start, now_us),

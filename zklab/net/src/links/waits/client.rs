@@ -11,6 +11,8 @@ use super::owner::Owner;
 pub(super) struct WaitStart {
     pub(super) node: NodeId,
     pub(super) at_us: u64,
+    /// The most significant request for which the client waits.
+    pub(super) kind: RequestKind,
 }
 
 /// What the response to a request shows about the client's progress.
@@ -39,10 +41,12 @@ struct UnansweredWait {
     start: WaitStart,
     ended_us: u64,
     kind: RequestKind,
+    /// Whether a read has been answered since then.
+    has_read: bool,
 }
 
 /// The state of a client that outlasts its connections.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Client {
     pub(super) owner: Owner,
     /// The session that the client can resume, or 0.
@@ -71,10 +75,14 @@ impl Client {
     }
 
     /// Returns the earlier wait that a wait continues: one that has left a request unanswered, if
-    /// the pause between them is shorter than the new wait.
+    /// the pause between them is shorter than the new wait. A client that has read since then
+    /// continues it only with a write.
     fn continued_wait(&self, start: WaitStart, to_us: u64) -> Option<UnansweredWait> {
         let length_us = to_us.saturating_sub(start.at_us);
-        (self.unanswered).filter(|earlier| length_us > start.at_us.saturating_sub(earlier.ended_us))
+        self.unanswered.filter(|earlier| {
+            let is_longer = length_us > start.at_us.saturating_sub(earlier.ended_us);
+            is_longer && (!earlier.has_read || start.kind == RequestKind::Write)
+        })
     }
 
     /// Returns the start of a wait, which is that of an earlier wait if it continues one.
@@ -99,19 +107,22 @@ impl Client {
     pub(super) fn on_response(&mut self, kind: RequestKind, at_us: u64) {
         self.last_response_us = at_us;
         self.unanswered.take_if(|earlier| kind >= earlier.kind);
+        if let Some(earlier) = &mut self.unanswered {
+            earlier.has_read |= kind == RequestKind::Read;
+        }
     }
 
-    /// Records that a wait without a connection has ended. `lost` is the most significant request
-    /// that the last connection has left unanswered.
-    pub(super) fn on_reconnected(&mut self, start: WaitStart, lost: RequestKind, at_us: u64) {
+    /// Records that a wait without a connection has ended.
+    pub(super) fn on_reconnected(&mut self, start: WaitStart, at_us: u64) {
         let earlier = self.continued_wait(start, at_us);
-        let kind = earlier.map_or(lost, |earlier| earlier.kind.max(lost));
+        let kind = earlier.map_or(start.kind, |earlier| earlier.kind.max(start.kind));
 
         self.last_response_us = at_us;
         self.unanswered = (kind != RequestKind::Internal).then_some(UnansweredWait {
             start: earlier.map_or(start, |earlier| earlier.start),
             ended_us: at_us,
             kind,
+            has_read: false,
         });
     }
 }

@@ -133,13 +133,12 @@ impl WaitMeter {
         self.tracker().pending(now_us())
     }
 
-    /// Returns what a run that ends now must add to its events: the open waits as lower bounds, and
-    /// the loss of the waiting clients' overdue sessions.
+    /// Returns what a run that ends now must add to its events: the open waits, and the loss of the waiting clients' overdue sessions.
     pub fn unfinished(&self) -> ClientReports {
         self.tracker().unfinished(now_us())
     }
 
-    /// Returns the longest time for which a client without a connection is expected, if any waits.
+    /// Returns the longest time for which a client is expected, if any has not recovered from a fault.
     pub fn expected_for(&self) -> Option<Duration> {
         self.tracker().expected_for_us().map(Duration::from_micros)
     }

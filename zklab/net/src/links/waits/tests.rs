@@ -187,6 +187,7 @@ fn wait_lasts_until_the_client_has_its_session_or_a_new_one() {
         assert_eq!(tracker.open_waits(2000), [(1, 100, 2000, false)]);
 
         tracker.reconnect(requested, granted, 2100);
+        tracker.review(TIMEOUT_MS * 1000, &[], false);
         let reports = tracker.take_reports();
         let losses = Vec::from_iter((granted != 9).then_some("lost 0x9 at 0"));
         assert_eq!(rows(&reports), [(1, 100, 2100, false)]);
@@ -295,6 +296,7 @@ fn answered_request_prevents_the_continuation_unless_it_is_less_than_the_lost_on
         tracker.call(id, xid, answered, 1010, 1011);
         tracker.ended();
 
+        tracker.on_sent(id, &request(3, lost, 0), 1_100_000);
         tracker.close(id, 1_100_000);
         tracker.reconnect(9, 9, 3000);
         let expected = if is_continued {
@@ -315,6 +317,59 @@ fn steady_reads_after_a_lost_write_do_not_extend_the_wait() {
         tracker.call(id, xid, GET_DATA, from_ms, from_ms + 9);
     }
     assert_eq!(tracker.ended(), [(1, 100, 1010, false)]);
+
+    // A later fault holds up the next read for longer than the reads have gone on.
+    tracker.call(id, 100, GET_DATA, 2001, 9000);
+    assert_eq!(tracker.ended(), [(2, 2001, 9000, false)]);
+}
+
+#[test]
+fn other_session_of_the_owner_neither_shortens_a_wait_nor_loses_a_session() {
+    for (resumed_ms, changes) in [
+        (TIMEOUT_MS - 1, &[][..]),
+        (TIMEOUT_MS, &["lost 0x9 at 0", "resumed 0x9"]),
+    ] {
+        let mut tracker = after_lost_request(1, SET_DATA);
+        tracker.reconnect(0, 10, 500);
+        tracker.reconnect(0, 11, 1000);
+        assert_eq!(tracker.ended(), [(1, 100, 500, false)]);
+
+        tracker.review(resumed_ms * 1000, &[], true);
+        assert_eq!(tracker.expected_for_us().is_some(), changes.is_empty());
+
+        tracker.reconnect(9, 9, resumed_ms);
+        let reports = tracker.take_reports();
+        assert_eq!(rows(&reports), [(1, 100, resumed_ms, false)]);
+        assert_eq!(session_changes(&reports), changes);
+    }
+}
+
+#[test]
+fn replaced_session_is_lost_without_a_further_wait_if_it_never_resumes() {
+    for (now_us, exited) in [(600_000, &[PROCESS][..]), (60_000_000, &[])] {
+        let mut tracker = after_lost_request(1, SET_DATA);
+        tracker.reconnect(0, 10, 500);
+        tracker.ended();
+
+        tracker.review(now_us, exited, false);
+        let reports = tracker.take_reports();
+        assert_eq!(session_changes(&reports), ["lost 0x9 at 0"]);
+        assert!(rows(&reports).is_empty() && tracker.expected_for_us().is_none());
+    }
+}
+
+#[test]
+fn only_a_request_from_a_disturbance_is_awaited_and_becomes_a_lower_bound() {
+    for (sent_ms, is_disturbed) in [(1000, true), (1001, false)] {
+        let mut tracker = WaitTracker::default();
+        let id = tracker.connect(1, 9);
+        tracker.review(1_000_000, &[], true);
+        tracker.on_sent(id, &request(1, SET_DATA, 0), sent_ms * 1000);
+
+        assert_eq!(tracker.expected_for_us().is_some(), is_disturbed);
+        let reports = tracker.unfinished(1_200_000);
+        assert_eq!(rows(&reports), [(1, sent_ms, 1200, is_disturbed)]);
+    }
 }
 
 #[test]

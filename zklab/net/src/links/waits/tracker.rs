@@ -14,7 +14,7 @@ use zkd_proto::error::ErrorCode;
 use zkd_proto::record::opcode::OpCode;
 use zklab_base::id::NodeId;
 
-use super::absent::{AbsentClients, WaitingClient};
+use super::absent::{AbsentClients, WaitingClient, expected_for_us};
 use super::client::{Client, RequestKind, WaitStart};
 use super::framing::{Boundary, Framing, MessageHead};
 use super::log::{ClientLog, ClientReports};
@@ -99,8 +99,21 @@ impl Connection {
         let at_us = self.pending.front()?.at_us;
         Some(WaitStart {
             at_us,
+            kind: self.pending.iter().map(|request| request.kind).max()?,
             ..self.opened
         })
+    }
+
+    /// Returns the client that waits on this connection, and the start of its wait.
+    fn open_wait(&self) -> Option<(Client, WaitStart)> {
+        match (&self.phase, &self.owner) {
+            (Phase::Serving(client), _) => Some((client.clone(), self.oldest_request()?)),
+            (Phase::Handshake(handshake), Some(owner)) if !handshake.is_probe => Some((
+                Client::new(owner.clone(), handshake.timeout_us),
+                self.opened,
+            )),
+            _ => None,
+        }
     }
 }
 
@@ -124,7 +137,11 @@ impl WaitTracker {
         self.next_id += 1;
         let id = ConnectionId(self.next_id);
         let connection = Connection {
-            opened: WaitStart { node, at_us },
+            opened: WaitStart {
+                node,
+                at_us,
+                kind: RequestKind::Internal,
+            },
             phase: Phase::Opened,
             owner,
             is_searching_owner: false,
@@ -227,6 +244,7 @@ impl WaitTracker {
             if let Some(request) = index.and_then(|index| connection.pending.remove(index)) {
                 let start = WaitStart {
                     at_us: request.at_us,
+                    kind: request.kind,
                     ..connection.opened
                 };
                 self.log.reports.add_wait(client, start, at_us);
@@ -266,17 +284,21 @@ impl WaitTracker {
             return self.absent.add_waiting(waiting, &mut self.log);
         }
 
-        let mut client = waiting.client;
-        if client.session != granted {
-            self.log.record_loss(&client, at_us);
+        if ![0, granted].contains(&waiting.client.session) {
+            if waiting.client.is_overdue(at_us) {
+                self.log.record_loss(&waiting.client, at_us);
+            }
+            self.absent.add_waiting(waiting.replaced(), &mut self.log);
         }
+
+        let mut client = waiting.client;
         self.log.record_grant(granted, at_us);
         if !connection.is_searching_owner {
             self.log.record_name(&client.owner.name, at_us);
         }
         self.log.reports.add_wait(&client, waiting.start, at_us);
 
-        client.on_reconnected(waiting.start, waiting.lost_request, at_us);
+        client.on_reconnected(waiting.start, at_us);
         client.session = granted;
         client.timeout_us = timeout_at(head, GRANTED_TIMEOUT_OFFSET);
         connection.phase = Phase::Serving(client);
@@ -343,14 +365,12 @@ impl WaitTracker {
             at_us,
             ..connection.opened
         });
-        let lost_request = connection.pending.iter().map(|request| request.kind).max();
 
         match connection.phase {
             Phase::Opened | Phase::Greeting => {}
             Phase::Handshake(handshake) => self.on_handshake_failed(&connection, handshake, at_us),
             Phase::Serving(client) => {
-                let mut waiting = WaitingClient::new(client, start, at_us);
-                waiting.lost_request = lost_request.unwrap_or(RequestKind::Internal);
+                let waiting = WaitingClient::new(client, start, at_us);
                 self.absent.add_waiting(waiting, &mut self.log);
             }
         }
@@ -423,9 +443,15 @@ impl WaitTracker {
         self.absent.review(now_us, is_disturbed, &mut self.log);
     }
 
-    /// Returns the longest time for which a client without a connection is expected, if any waits.
+    /// Returns the longest time for which a client is expected, if any has no connection or still
+    /// waits for a request that it sent during a disturbance.
     pub(super) fn expected_for_us(&self) -> Option<u64> {
-        self.absent.expected_for_us()
+        let open = self.connections.values().filter_map(Connection::open_wait);
+        let disturbed = open.filter(|(_, start)| start.at_us <= self.absent.disturbed_us);
+        let connected = disturbed.map(|(client, _)| expected_for_us(&client));
+        (self.absent.expected(&self.log).map(expected_for_us))
+            .chain(connected)
+            .max()
     }
 
     /// Returns the waits that have ended and the changes of sessions since the last call.
@@ -438,26 +464,27 @@ impl WaitTracker {
         let mut reports = ClientReports::default();
         self.absent.add_open_waits(now_us, &mut reports);
 
-        for connection in self.connections.values() {
-            match (&connection.phase, &connection.owner) {
-                (Phase::Serving(client), _) if let Some(start) = connection.oldest_request() => {
-                    reports.add_wait(client, start, now_us);
-                }
-                (Phase::Handshake(handshake), Some(owner)) if !handshake.is_probe => {
-                    let client = Client::new(owner.clone(), handshake.timeout_us);
-                    reports.add_wait(&client, connection.opened, now_us);
-                }
-                _ => {}
-            }
+        for (client, start) in self.connections.values().filter_map(Connection::open_wait) {
+            reports.add_wait(&client, start, now_us);
         }
         reports
     }
 
-    /// Returns what remains to report if the observation ends at `now_us`: the open waits as lower
-    /// bounds, and the loss of the waiting clients' overdue sessions.
+    /// Returns what remains to report if the observation ends at `now_us`: the open waits, and the loss
+    /// of the waiting clients' overdue sessions. A wait is a lower bound, unless it is for a request that
+    /// was sent after the last disturbance; a busy client always has one.
     pub(super) fn unfinished(&self, now_us: u64) -> ClientReports {
-        let mut reports = self.pending(now_us);
+        let mut reports = ClientReports::default();
+        self.absent.add_open_waits(now_us, &mut reports);
         reports.mark_lower_bounds();
+
+        for (client, start) in self.connections.values().filter_map(Connection::open_wait) {
+            if start.at_us <= self.absent.disturbed_us {
+                reports.add_lower_bound(&client, start, now_us);
+            } else {
+                reports.add_wait(&client, start, now_us);
+            }
+        }
 
         for client in self.absent.overdue(now_us) {
             if !self.log.is_lost(client.session) {
