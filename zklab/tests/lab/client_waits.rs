@@ -32,7 +32,12 @@ fn events_of_kind(lab: &LabFixture, kind: &str) -> Vec<Value> {
 
 #[tokio::test]
 async fn lost_session_is_reported_once_under_its_program_and_never_for_a_probe() {
-    for options in ["--net auto", "--net proxy", "--relay"] {
+    for options in [
+        "--net auto",
+        "--net proxy",
+        "--relay",
+        "--relay --net loopback",
+    ] {
         let (lab, address) = up(options);
         let mut sessions = [Session::of_workload, Session::new].map(|new| new(TIMEOUT, TIMEOUT));
         let mut ids = Vec::new();

@@ -89,3 +89,29 @@ fn faults_before_any_application_has_a_session_are_inconclusive() {
     assert_not_failed(&result);
     assert!(result.1.contains("idle never"), "{}", result.1);
 }
+
+#[test]
+fn application_that_waits_for_its_first_session_has_met_the_fault() {
+    let lab = LabFixture::new();
+    let program = "import os, socket, struct, time\n\
+        os.chdir(os.path.dirname(__file__))\n\
+        while not os.path.exists('paused'): time.sleep(0.01)\n\
+        host, port = os.environ['ZK_HOSTS'].split(',')[0].split(':')\n\
+        server = socket.create_connection((host, int(port)))\n\
+        server.sendall(struct.pack('>iiqiqi16s', 44, 0, 0, 30000, 0, 16, b''))\n\
+        open('sent', 'w').close()\n\
+        while server.recv(99): pass\n\
+        time.sleep(600)\n";
+    lab.file("late.py", program);
+
+    let dir = lab.dir().display();
+    let steps = format!(
+        "{{ do = 'pause all' }}, \
+         {{ exec = 'cd \"{dir}\"; touch paused; until [ -e sent ]; do sleep 0.01; done' }}, \
+         {{ do = 'wait 200ms' }}, {{ do = 'heal' }}"
+    );
+    let apps = format!(", apps.late = 'python3 \"{dir}/late.py\"'");
+    let result = run_steps(&lab, &apps, &steps);
+    assert_not_failed(&result);
+    assert!(!result.1.contains("no application had"), "{}", result.1);
+}
