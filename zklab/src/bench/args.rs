@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::builder::ArgPredicate;
 use clap::{Args, ValueEnum};
+use zklab_ensemble::fault::options::parse_millis;
 use zklab_scenario::shell_join;
 
 use crate::args::lab_options::{LabArgs, default_text};
@@ -23,6 +24,7 @@ use crate::output::text::format_count;
         Examples:\
         \n  zklab bench write --clients 32\
         \n  zklab bench mix --ratio 9:1 --against apache --rounds 3 --html mix.html\
+        \n  zklab bench write --data tmpfs --slow-fsync 2ms --profile lan --against apache\
         \n  zklab bench election --against apache --rounds 3\
         \n  zklab bench read --servers 127.0.0.1:2181 --against 127.0.0.1:2182"
 )]
@@ -112,6 +114,10 @@ pub struct BenchArgs {
     /// result relative to it
     #[arg(long)]
     pub floor: bool,
+    /// Add this time to every fsync. With `--data tmpfs`, each server then has a disk of its own
+    #[arg(long, value_parser = parse_millis, value_name = "DURATION")]
+    #[arg(conflicts_with_all = ["servers", "floor"])]
+    pub slow_fsync: Option<u64>,
     /// Client I/O threads per server (nio.numSelectorThreads); for zkd, also report lock contention
     #[arg(long, value_name = "THREADS", conflicts_with = "servers")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=64))]
@@ -172,7 +178,11 @@ impl BenchArgs {
             1 => "1 server".to_owned(),
             more => format!("{more} servers"),
         };
-        let options = shell_join(&self.lab.arguments(&["--nodes", "--server", "--data"]));
+        let mut options = self.lab.arguments(&["--nodes", "--server", "--data"]);
+        if let Some(ms) = self.slow_fsync {
+            options.extend(["--slow-fsync".into(), format!("{ms}ms").into()]);
+        }
+        let options = shell_join(&options);
         let servers = match options.as_str() {
             "" => servers,
             options => format!("{servers} ({options})"),

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use zklab_base::error::LabError;
+use zklab_ensemble::disk::InterceptMode;
 use zklab_ensemble::supervisor::description::LabDescription;
 use zklab_ensemble::supervisor::lab_dir::DataLocation;
 use zklab_ensemble::supervisor::protocol::UpRequest;
@@ -24,6 +25,8 @@ const STARTUP_TIMEOUT_MS: u64 = 120_000;
 pub(super) struct BenchLab {
     pub(super) description: LabDescription,
     pub(super) servers: ServerSelection,
+    /// Time that is added to every fsync once the lab has started.
+    pub(super) slow_fsync_ms: Option<u64>,
 }
 
 impl BenchLab {
@@ -42,6 +45,9 @@ impl BenchLab {
             setup.server = Some(server.to_owned());
             setup.version_of.clear();
         }
+        if args.slow_fsync.is_some() {
+            setup.disks = setup.disks.max(InterceptMode::Syncs);
+        }
         let threads = |count: u32| ("nio.numSelectorThreads".to_owned(), count.to_string());
         setup
             .settings
@@ -52,6 +58,7 @@ impl BenchLab {
         Ok(Self {
             description,
             servers,
+            slow_fsync_ms: args.slow_fsync,
         })
     }
 
@@ -93,9 +100,19 @@ pub(super) fn validate(
         },
     ));
 
-    for flag in args.lab.flags(&["--nodes", "--data"]) {
+    let disk_flag = args.slow_fsync.map(|_| "--slow-fsync");
+    for flag in args
+        .lab
+        .flags(&["--nodes", "--data"])
+        .into_iter()
+        .chain(disk_flag)
+    {
         let reason = match flag {
             _ if labs.is_empty() => "it starts no lab",
+            "--slow-fsync" if labs.len() < origins.len() => "one side is not in a lab",
+            "--slow-fsync" if args.mode == BenchMode::Start => {
+                "the disks are slowed after the start"
+            }
             _ if args.floor && matches!(flag, "--net" | "--profile") => "--floor has no links",
             "--relay" => "its clients connect directly to the servers",
             "--observers" => "its results are per voting server",

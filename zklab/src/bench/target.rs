@@ -8,6 +8,7 @@ use zklab_base::error::{Exit, LabError};
 use zklab_base::id::NodeId;
 use zklab_ensemble::cluster::status::Status;
 use zklab_ensemble::fault::action::ActionReport;
+use zklab_ensemble::fault::disk::DiskRequest;
 use zklab_ensemble::fault::process::{KillRequest, StartRequest};
 use zklab_ensemble::fault::request::FaultRequest;
 use zklab_ensemble::fault::signal::FailureMode;
@@ -235,6 +236,16 @@ fn start_lab(planned: &BenchLab, nodes: u8, number: usize) -> Result<BenchTarget
     let report: UpReport = lease
         .call(&Request::Up(Box::new(request)), |_| true)?
         .ok_or_else(|| LabError::new(Exit::Interrupted, "interrupted"))?;
+
+    if let Some(slow_fsync_ms) = planned.slow_fsync_ms {
+        let slow = DiskRequest {
+            nodes: vec!["all".to_owned()],
+            slow_fsync_ms,
+            ..DiskRequest::default()
+        };
+        let _: serde_json::Value =
+            call_supervisor(&lab, &Request::Fault(FaultRequest::Disk(slow)))?;
+    }
 
     let info: LabInfo = call_supervisor(&lab, &Request::Info)?;
     let mut target = BenchTarget {

@@ -108,6 +108,23 @@ fn fsyncs_per_write_do_not_depend_on_the_warm_up() {
 }
 
 #[test]
+fn slow_fsync_delays_every_write_and_is_refused_where_it_would_not() {
+    let lab = LabFixture::new();
+    let args = "write --clients 1 --for 1s --warm-up 10ms --data tmpfs --slow-fsync 100ms";
+    let report = bench(&lab, args);
+    assert!(metric(&report, 0, 0, "p50") >= 100_000.0, "{report}");
+    assert!(
+        report.to_string().contains("--slow-fsync 100ms"),
+        "{report}"
+    );
+
+    for other in ["start", "floor", "--floor", "--against 127.0.0.1:1"] {
+        let text = lab.expect(2, &format!("bench {other} --slow-fsync 1ms"));
+        assert!(text.contains("--slow-fsync"), "{text}");
+    }
+}
+
+#[test]
 fn a_rate_without_effect_is_not_claimed() {
     for (mode, has_rate) in [("read", true), ("churn", false)] {
         let args = format!(

@@ -130,7 +130,7 @@ impl DiskArgs {
 }
 
 /// Request to inject a disk fault on nodes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct DiskRequest {
     /// Node selectors, such as `n1` or `leader`.
     pub nodes: Vec<String>,

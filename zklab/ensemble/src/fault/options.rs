@@ -15,7 +15,10 @@ pub(super) fn parse_micros(text: &str) -> Result<u64, String> {
 }
 
 /// Parses a duration to milliseconds, rounded up.
-pub(super) fn parse_millis(text: &str) -> Result<u64, String> {
+///
+/// # Errors
+/// Fails if the text is no duration.
+pub fn parse_millis(text: &str) -> Result<u64, String> {
     parse_micros(text).map(|us| us.div_ceil(1000))
 }
 
