@@ -49,7 +49,7 @@ use crate::plan::to_toml::render_condition;
 use crate::plan::{Plan, PlannedStep, StepTrigger};
 use crate::program::ProgramRunner;
 use crate::spec::action::Action;
-use crate::spec::condition::{ObservedLab, WhenCondition};
+use crate::spec::condition::{MessageTrigger, ObservedLab, WhenCondition};
 use crate::spec::expect::Expectations;
 use crate::verdict::allowance::Allowance;
 use crate::verdict::exits;
@@ -411,12 +411,9 @@ impl Executor {
 
         match &step.when {
             Some(WhenCondition::Wire(trigger)) => {
-                let seen = self
-                    .lab
-                    .call::<Value>(message::await_message_request(trigger));
                 let what = format!("a {} message", trigger.message);
-                let seen = self.limit_wait(round, &what, false, seen).await?;
-                seen.map(drop).map_err(|failure| failure.cause)
+                let seen = self.await_message(trigger);
+                self.limit_wait(round, &what, false, seen).await?
             }
             Some(condition) => {
                 let holds = self.await_condition(condition);
@@ -428,6 +425,31 @@ impl Executor {
                 self.limit_wait(round, &what, counts_writes, holds).await
             }
             None => Ok(()),
+        }
+    }
+
+    /// Waits for a message between servers, or until it can no longer be expected.
+    async fn await_message(&self, trigger: &MessageTrigger) -> Result<(), String> {
+        let seen = self
+            .lab
+            .call::<Value>(message::await_message_request(trigger));
+        let serves = async {
+            let Some(node) = trigger.unless_serving else {
+                return std::future::pending().await;
+            };
+            let state = "serving".to_owned();
+            self.await_condition(&WhenCondition::State { node, state })
+                .await;
+            node
+        };
+
+        tokio::select! {
+            biased;
+            seen = seen => seen.map(drop).map_err(|failure| failure.cause),
+            node = serves => Err(format!(
+                "stopped waiting for a {} message, because {node} is serving",
+                trigger.message
+            )),
         }
     }
 

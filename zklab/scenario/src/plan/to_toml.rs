@@ -130,10 +130,14 @@ pub(crate) fn render_condition(condition: &WhenCondition) -> String {
                     .map_or_else(String::new, |node| format!(", {key} = {}", quoted(node)))
             };
             format!(
-                "{{ wire = {}{}{}, nth = {} }}",
+                "{{ wire = {}{}{}{}, nth = {} }}",
                 quoted(&trigger.message),
                 node("from", &trigger.from),
                 node("to", &trigger.to),
+                node(
+                    "unless_serving",
+                    &trigger.unless_serving.map(|id| id.to_string())
+                ),
                 trigger.nth
             )
         }

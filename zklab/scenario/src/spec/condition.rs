@@ -104,6 +104,8 @@ pub struct MessageTrigger {
     pub to: Option<String>,
     /// Wait for the n-th match, counted from when the step started waiting.
     pub nth: u64,
+    /// The learner that the message is to synchronize. The wait ends if it serves without it.
+    pub unless_serving: Option<NodeId>,
 }
 
 /// Parses an `after` value such as `kill`, `kill+500ms` or `leader.elected+1s`.
@@ -128,7 +130,7 @@ pub(crate) fn parse_after(value: &Value<'_>) -> Result<AfterTrigger, LabError> {
     })
 }
 
-const KEYS: [&str; 12] = [
+const KEYS: [&str; 13] = [
     "event",
     "node",
     "nth",
@@ -140,6 +142,7 @@ const KEYS: [&str; 12] = [
     "wire",
     "from",
     "to",
+    "unless_serving",
     "zxid_count",
 ];
 
@@ -162,22 +165,7 @@ pub(crate) fn parse_nth_message(value: &Value<'_>) -> Result<Option<u64>, LabErr
 /// Fails if a key or value is invalid.
 pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondition, LabError> {
     let section = value.section("when", &KEYS)?;
-    let node = match section.get("node") {
-        None => None,
-        Some(node) => {
-            let word = expand_numbers(&node.text()?);
-            let pause = step::parse(
-                &format!("pause {word}"),
-                &StepOptions::default(),
-                node_count,
-            );
-            let (Ok(_), Ok(id)) = (pause, word.parse::<NodeId>()) else {
-                let error = node.error(format!("unknown node {word:?}"));
-                return Err(error.hint(format!("the nodes are n1 to n{node_count}")));
-            };
-            Some(id)
-        }
-    };
+    let node = parse_node(&section, "node", node_count)?;
     let number = |key| {
         section
             .get(key)
@@ -227,12 +215,35 @@ pub(crate) fn parse_when(value: &Value<'_>, node_count: u8) -> Result<WhenCondit
     }
 }
 
+/// Parses the name of a node, if the table has this key.
+fn parse_node(
+    section: &Section<'_>,
+    key: &str,
+    node_count: u8,
+) -> Result<Option<NodeId>, LabError> {
+    let Some(node) = section.get(key) else {
+        return Ok(None);
+    };
+
+    let word = expand_numbers(&node.text()?);
+    let pause = step::parse(
+        &format!("pause {word}"),
+        &StepOptions::default(),
+        node_count,
+    );
+    let (Ok(_), Ok(id)) = (pause, word.parse::<NodeId>()) else {
+        let error = node.error(format!("unknown node {word:?}"));
+        return Err(error.hint(format!("the nodes are n1 to n{node_count}")));
+    };
+    Ok(Some(id))
+}
+
 /// Rejects the keys of a `when` table that do not refine a condition of this kind.
 fn check_refining_keys(section: &Section<'_>, kind: &str) -> Result<(), LabError> {
     let accepted: &[&str] = match kind {
         "event" => &["node", "nth"],
         "state" => &["node"],
-        "wire" => &["nth", "from", "to"],
+        "wire" => &["nth", "from", "to", "unless_serving"],
         _ => &[],
     };
     for entry in section.entries() {
@@ -268,6 +279,7 @@ fn parse_message_trigger(
         from: node("from")?,
         to: node("to")?,
         nth: nth.transpose()?.unwrap_or(1),
+        unless_serving: parse_node(section, "unless_serving", node_count)?,
     })
 }
 

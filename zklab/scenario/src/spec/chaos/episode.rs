@@ -333,6 +333,8 @@ impl<'a> EpisodeWriter<'a> {
                     from: learner_if("from"),
                     to: learner_if("to"),
                     nth: 1,
+                    // The leader may choose another kind of synchronization.
+                    unless_serving: Some(*learner),
                 }));
         }
         self.script.sleep(SETTLE_US);
