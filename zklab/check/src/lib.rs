@@ -17,6 +17,7 @@
 mod bounds;
 mod explain;
 pub mod history;
+pub mod import;
 pub mod logs;
 mod real_time;
 mod replay;

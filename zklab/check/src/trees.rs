@@ -61,6 +61,12 @@ impl fmt::Display for Difference {
 }
 
 impl TreeCopy {
+    /// Adds a znode. Release builds optimize this crate, but not the one that reads the trees.
+    #[doc(hidden)]
+    pub fn insert(&mut self, path: String, znode: Znode) {
+        self.znodes.insert(path, znode);
+    }
+
     /// Returns true if nothing was written while the tree was read.
     #[must_use]
     pub fn was_unchanged_during_read(&self) -> bool {
@@ -92,6 +98,10 @@ impl TreeCopy {
     /// Returns the first path, in sorted order, at which the trees differ, and how they differ.
     #[must_use]
     pub fn first_difference(&self, other: &Self) -> Option<(String, Difference)> {
+        if self.znodes == other.znodes {
+            return None;
+        }
+
         let is_compared = |path: &&String| !path.starts_with("/zookeeper/");
         let mut paths: Vec<&String> = self.znodes.keys().chain(other.znodes.keys()).collect();
         paths.retain(is_compared);

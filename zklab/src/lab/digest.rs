@@ -194,10 +194,11 @@ fn compare_reported_digests(
 /// Reads and compares the trees through the client protocol. Returns `None` unless all are at the
 /// same zxid.
 fn read_and_compare(status: &Status, login: &Login) -> Result<Option<TreeComparison>, LabError> {
-    let nodes: Vec<(NodeId, SocketAddr)> = status
-        .nodes
-        .iter()
-        .filter(|node| node.state == NodeState::Serving)
+    let serving = || {
+        let all = status.nodes.iter();
+        all.filter(|node| node.state == NodeState::Serving)
+    };
+    let nodes: Vec<(NodeId, SocketAddr)> = serving()
         .filter_map(|node| Some((node.id, node.addr.parse().ok()?)))
         .collect();
     let addresses: Vec<SocketAddr> = nodes.iter().map(|(_, address)| *address).collect();
@@ -208,6 +209,10 @@ fn read_and_compare(status: &Status, login: &Login) -> Result<Option<TreeCompari
         .doing(|| "cannot start clients".to_owned())?;
     let done = runtime.block_on(async {
         let mut readers = TreeReaders::open_as(&addresses, RESPONSE_TIMEOUT, login).await?;
+        for (index, (id, _)) in nodes.iter().enumerate() {
+            let node = serving().find(|node| node.id == *id);
+            readers.set_method(index, node.map_or_default(NodeStatus::read_method));
+        }
         let trees = readers.read_subtree("/").await;
         readers.close().await;
         trees

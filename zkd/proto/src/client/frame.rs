@@ -32,12 +32,27 @@ pub fn request(xid: Xid, op: OpCode, body: impl FnOnce(&mut Writer<'_>)) -> Vec<
 }
 
 /// Decoder that splits the bytes received from a server into frames.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct FrameDecoder {
     bytes: BytesMut,
+    frame_max: usize,
+}
+
+impl Default for FrameDecoder {
+    fn default() -> Self {
+        Self {
+            bytes: BytesMut::new(),
+            frame_max: FRAME_MAX,
+        }
+    }
 }
 
 impl FrameDecoder {
+    /// Accepts frames that hold `count` responses of the maximum size, as that of a multiRead can.
+    pub fn allow_responses_per_frame(&mut self, count: usize) {
+        self.frame_max = count * FRAME_MAX;
+    }
+
     /// Appends received bytes.
     pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
@@ -46,7 +61,7 @@ impl FrameDecoder {
     /// Removes and returns the next complete frame, without its length prefix.
     ///
     /// # Errors
-    /// Fails if the length is negative or exceeds [`FRAME_MAX`].
+    /// Fails if the length is negative or exceeds the limit, which is [`FRAME_MAX`] by default.
     pub fn take_frame(&mut self) -> Result<Option<Bytes>, DecodeError> {
         let Some(length) = self.bytes.first_chunk::<4>() else {
             return Ok(None);
@@ -55,7 +70,7 @@ impl FrameDecoder {
         let what = "frame";
         let wanted = usize::try_from(length)
             .ok()
-            .filter(|length| *length <= FRAME_MAX)
+            .filter(|length| *length <= self.frame_max)
             .ok_or(DecodeError::Length { what, length })?;
         if self.bytes.len() < 4 + wanted {
             return Ok(None);
@@ -73,6 +88,20 @@ impl FrameDecoder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn limit_grows_with_the_responses_per_frame() {
+        for (count, excess) in [(1, 0), (1, 1), (16, 0), (16, 1)] {
+            let mut decoder = FrameDecoder::default();
+            decoder.allow_responses_per_frame(count);
+            decoder.push(
+                &u32::try_from(count * FRAME_MAX + excess)
+                    .unwrap()
+                    .to_be_bytes(),
+            );
+            assert_eq!(decoder.take_frame().is_ok(), excess == 0);
+        }
+    }
 
     #[test]
     fn reassembles_frames_from_any_chunk_size() {

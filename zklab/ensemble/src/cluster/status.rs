@@ -7,6 +7,7 @@ use zkd_proto::ids::Zxid;
 use zklab_base::event::{FaultKind, HexZxid, Role};
 use zklab_base::id::NodeId;
 use zklab_net::probe::Digest;
+use zklab_net::probe::session::ReadMethod;
 
 use super::Ensemble;
 use crate::node::VotingRole;
@@ -82,6 +83,23 @@ pub struct NodeStatus {
 }
 
 impl NodeStatus {
+    /// Parses a version such as `3.9.4`. A missing number is 0, so an unknown version is the oldest.
+    pub(crate) fn release(&self) -> [u8; 3] {
+        let version = self.version.as_deref().unwrap_or_default();
+        let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
+        std::array::from_fn(|_| numbers.next().unwrap_or(0))
+    }
+
+    /// Returns the cheapest way to read many znodes. Apache ZooKeeper has multiRead since 3.6.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_method(&self) -> ReadMethod {
+        match self.release() {
+            [3, (6..), _] => ReadMethod::MultiRead,
+            _ => ReadMethod::GetData,
+        }
+    }
+
     /// Returns true if the node is a leader or a standalone server.
     #[must_use]
     pub fn is_leader(&self) -> bool {

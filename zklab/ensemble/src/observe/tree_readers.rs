@@ -10,12 +10,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use zkd_proto::ids::Zxid;
-use zkd_proto::jute::Record;
 use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{ChildrenStatResponse, DataResponse};
+use zkd_proto::record::proto::DataResponse;
 use zklab_check::trees::{TreeCopy, Znode};
 use zklab_net::probe::login::Login;
-use zklab_net::probe::session::{Session, SessionError};
+use zklab_net::probe::session::{PathRead, ReadMethod, Session, SessionError};
 
 /// The `NoNode` error code.
 const NO_NODE: i32 = -101;
@@ -28,6 +27,7 @@ const PING_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct TreeReaders {
     sessions: Vec<Session>,
+    methods: Vec<ReadMethod>,
 }
 
 impl TreeReaders {
@@ -54,7 +54,16 @@ impl TreeReaders {
             let opened = login.open(*address, timeout, None, timeout).await;
             sessions.push(opened.map_err(|error| (index, error))?);
         }
-        Ok(Self { sessions })
+        Ok(Self {
+            methods: vec![ReadMethod::default(); sessions.len()],
+            sessions,
+        })
+    }
+
+    /// Sets the requests with which the server of this index is read.
+    #[doc(hidden)]
+    pub fn set_method(&mut self, index: usize, method: ReadMethod) {
+        self.methods[index] = method;
     }
 
     /// Reads each server's tree after a `sync` request. The trees are read concurrently, because a
@@ -87,8 +96,9 @@ impl TreeReaders {
             let root = root.to_owned();
             let reading = reading.clone();
             let token = reading.subscribe();
+            let method = self.methods[index];
             reads.spawn(async move {
-                let tree = read_tree(&mut session, root, stops_at_change).await;
+                let tree = read_tree(&mut session, method, root, stops_at_change).await;
                 drop(token);
 
                 // The expiry of this session would be a transaction that spoils the other readings.
@@ -119,70 +129,58 @@ impl TreeReaders {
 
 async fn read_tree(
     session: &mut Session,
+    method: ReadMethod,
     root: String,
     stops_at_change: bool,
 ) -> Result<TreeCopy, SessionError> {
     session.sync("/").await?;
 
-    let mut znodes = BTreeMap::new();
+    let mut tree = TreeCopy {
+        from: Zxid::ZERO,
+        to: Zxid::ZERO,
+        znodes: BTreeMap::new(),
+    };
     let mut paths = vec![root];
     let mut from = None;
-    let mut to = Zxid::ZERO;
     while !paths.is_empty() {
         let batch = paths.split_off(paths.len().saturating_sub(BATCH_LEN));
+        let reads = session.get_all(&batch, method).await?;
+
         let mut parents = Vec::new();
-        for (path, zxid, found) in
-            read_batch::<DataResponse>(session, OpCode::GetData, batch).await?
-        {
-            from.get_or_insert(zxid);
-            to = to.max(zxid);
-            let Some(DataResponse { data, stat }) = found else {
+        for (path, read) in batch.into_iter().zip(reads) {
+            tree.from = *from.get_or_insert(read.zxid);
+            tree.to = tree.to.max(read.zxid);
+            let Some(DataResponse { data, stat }) = unless_deleted(read)? else {
                 continue;
             };
 
             if stat.num_children > 0 {
                 parents.push(path.clone());
             }
-            znodes.insert(path, Znode { data, stat });
+            tree.insert(path, Znode { data, stat });
         }
 
-        let lists = read_batch::<ChildrenStatResponse>(session, OpCode::GetChildren2, parents);
-        for (path, zxid, found) in lists.await? {
-            to = to.max(zxid);
+        for (path, read) in parents.iter().zip(session.list_all(&parents).await?) {
+            tree.to = tree.to.max(read.zxid);
             let parent = path.trim_end_matches('/');
-            let names = found.into_iter().flat_map(|found| found.children);
-            paths.extend(names.map(|name| format!("{parent}/{name}")));
+            for name in unless_deleted(read)?.map_or_default(|found| found.children) {
+                paths.push(format!("{parent}/{name}"));
+            }
         }
 
-        if stops_at_change && from != Some(to) {
+        if stops_at_change && !tree.was_unchanged_during_read() {
             break;
         }
     }
-
-    Ok(TreeCopy {
-        from: from.unwrap_or(to),
-        to,
-        znodes,
-    })
+    Ok(tree)
 }
 
-/// Returns each path with the zxid at which it was read, and with the response unless the znode has
-/// been deleted meanwhile. The differing zxids reveal such a change.
-async fn read_batch<R: Record>(
-    session: &mut Session,
-    op: OpCode,
-    paths: Vec<String>,
-) -> Result<Vec<(String, Zxid, Option<R>)>, SessionError> {
-    let responses = session.read_all(op, &paths).await?;
-
-    let mut results = Vec::new();
-    for (path, response) in paths.into_iter().zip(responses) {
-        let record = match response.err {
-            0 => Some(response.decode()?),
-            NO_NODE => None,
-            code => return Err(SessionError::Refused(code)),
-        };
-        results.push((path, response.zxid, record));
+/// Returns the response, unless the znode has been deleted meanwhile. The differing zxids reveal
+/// such a change.
+fn unless_deleted<R>(read: PathRead<R>) -> Result<Option<R>, SessionError> {
+    match read.result {
+        Ok(response) => Ok(Some(response)),
+        Err(NO_NODE) => Ok(None),
+        Err(code) => Err(SessionError::Refused(code)),
     }
-    Ok(results)
 }

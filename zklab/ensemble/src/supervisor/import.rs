@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use zkd_replication::storage::{RETAIN_MIN, RealDisk, Storage, StorageError, StorageOptions};
+use zkd_replication::storage::{RETAIN_MIN, StorageError};
 use zklab_base::clock::{ms, now_us};
 use zklab_base::error::{ErrorContext, LabError};
 use zklab_base::event::HexZxid;
@@ -198,15 +198,7 @@ impl ImportFiles {
     /// Recovers the copy in the data directory `data` as zkd would, which changes that copy.
     fn describe_copy(&self, data: &Path, lists_znodes: bool) -> LoadedImport {
         let recover = |trust_empty_snapshot| {
-            let options = StorageOptions {
-                force_sync: false,
-                trust_empty_snapshot,
-                ..StorageOptions::default()
-            };
-            let disk = RealDisk::open(data, data, false);
-            let opened = disk.and_then(|disk| Storage::open(disk, options));
-            opened
-                .map(|(_, found)| found)
+            zklab_check::import::load(data, trust_empty_snapshot, lists_znodes)
                 .map_err(|error| self.recovery_error(&data.join(VERSION_DIR), &error))
         };
 
@@ -215,10 +207,8 @@ impl ImportFiles {
         let lenient = strict.or_else(|_| recover(true));
         let unreadable = lenient.as_ref().err().map(|error| error.cause.clone());
         let found = lenient.ok();
-        let zxid = found.as_ref().map_or(0, |found| found.last_zxid.0);
-        let znodes = found
-            .as_ref()
-            .map_or(0, |found| found.tree.node_count() as u64);
+        let zxid = found.as_ref().map_or(0, |found| found.zxid.0);
+        let znodes = found.as_ref().map_or(0, |found| found.znode_count);
 
         let imported = ImportedData {
             dir: self.snapshots.clone(),
@@ -233,11 +223,10 @@ impl ImportFiles {
                 .iter()
                 .any(|file| file_name(file).starts_with("log.")),
         };
-        let listed = found.filter(|_| lists_znodes);
         LoadedImport {
             data: imported,
             defect,
-            znodes: listed.map(|found| ImportedZnodes::of(&found.tree, found.last_zxid)),
+            znodes: found.and_then(|found| Some(ImportedZnodes::new(found.znodes?, found.zxid))),
         }
     }
 

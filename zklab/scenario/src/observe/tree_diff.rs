@@ -101,6 +101,9 @@ async fn read_trees(
 
     let readers = TreeReaders::open_as(&addresses, REQUEST_TIMEOUT, login).await;
     let mut readers = readers.map_err(describe)?;
+    for (index, (node, _)) in nodes.iter().enumerate() {
+        readers.set_method(index, node.read_method());
+    }
     let trees = readers.read_subtree(root).await;
     readers.close().await;
 
@@ -109,12 +112,15 @@ async fn read_trees(
 }
 
 /// Sorts the nodes with the most common digest to the front.
-fn sort_majority_first<T>(nodes: &mut [T], digest: impl Fn(&T) -> Option<String>) {
+fn sort_majority_first<T>(nodes: &mut Vec<T>, digest: impl Fn(&T) -> Option<String>) {
+    let mut digested = Vec::from_iter(nodes.drain(..).map(|node| (digest(&node), node)));
     let mut counts: BTreeMap<Option<String>, usize> = BTreeMap::new();
-    for node in nodes.iter() {
-        *counts.entry(digest(node)).or_default() += 1;
+    for (digest, _) in &digested {
+        *counts.entry(digest.clone()).or_default() += 1;
     }
-    nodes.sort_by_key(|node| std::cmp::Reverse(counts.get(&digest(node)).copied()));
+
+    digested.sort_by_key(|(digest, _)| std::cmp::Reverse(counts[digest]));
+    nodes.extend(digested.into_iter().map(|(_, node)| node));
 }
 
 /// Finds a znode to which the same transaction has given different data. A missing transaction
@@ -136,9 +142,10 @@ fn first_difference_lines(trees: &[(String, TreeCopy)]) -> Vec<Value> {
     };
 
     let found = others.iter().filter_map(|(name, tree)| {
+        let first = tree.first_difference(reference)?;
         let altered = first_altered(tree, reference);
         let is_altered = altered.is_some();
-        let (path, what) = altered.or_else(|| tree.first_difference(reference))?;
+        let (path, what) = altered.unwrap_or(first);
         let (description, is_creation_field) = match what {
             Difference::OnlyFirst(_) => (
                 format!("exists on {name} but not on {reference_name}"),
@@ -205,7 +212,7 @@ mod tests {
                 },
             )]),
         };
-        let mut trees = [
+        let mut trees = vec![
             ("n1".to_owned(), tree("x", 5)),
             ("n2".to_owned(), tree("y", 1)),
             ("n3".to_owned(), tree("x", 1)),
@@ -228,7 +235,7 @@ mod tests {
             ]
         );
         assert_eq!(first_difference_lines(&trees[..2]), [Value::Null; 0]);
-        let [three, four, one, two] = trees;
+        let [three, four, one, two] = trees.try_into().unwrap();
         let alike = compare_read_trees(vec![three.clone(), four.clone()]);
         assert!(matches!(alike, Some(TreeComparison::Equal(HexZxid(9), 2))));
         let different = compare_read_trees(vec![one, three, four]);

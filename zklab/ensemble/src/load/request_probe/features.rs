@@ -69,8 +69,7 @@ impl ServerFeatures {
         let current = starts.iter().filter(is_current);
         let releases = current.filter(|start| start.is_apache).map(|start| {
             let status = nodes.iter().find(|node| node.id == start.node);
-            let version = status.and_then(|status| status.version.as_deref());
-            parse_release(version.unwrap_or_default())
+            status.map_or_default(NodeStatus::release)
         });
 
         let configs = starts.iter().map(|start| start.config.clone());
@@ -170,12 +169,6 @@ async fn read_root_acl(
     let body = session.read(OpCode::GetAcl, "/").await?.body;
     session.close().await?;
     Ok(Reader::new(&body).vector("acl")?.unwrap_or_default())
-}
-
-/// Parses a version such as `3.9.4`. A missing number is 0, so an unknown version is the oldest.
-fn parse_release(version: &str) -> Release {
-    let mut numbers = version.split('.').map(|part| part.parse().unwrap_or(0));
-    std::array::from_fn(|_| numbers.next().unwrap_or(0))
 }
 
 #[cfg(test)]

@@ -17,8 +17,9 @@ use zkd_proto::record::opcode::OpCode;
 use zkd_proto::record::persistence::FileHeader;
 use zkd_proto::record::txn::{Txn, TxnRecord};
 use zkd_replication::storage::LogRecord;
+use zklab_check::import::{hash_acl, hash_data};
 
-use super::{Change, ImportedZnodes, hash_acl, hash_data};
+use super::{Change, ImportedZnodes};
 
 /// Interval at which the new transactions are read.
 const READ_INTERVAL: Duration = Duration::from_secs(1);

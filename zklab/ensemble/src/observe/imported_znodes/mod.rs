@@ -6,7 +6,6 @@
 mod client_writes;
 
 use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -15,17 +14,16 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::ids::Zxid;
-use zkd_proto::jute::Record;
 use zkd_proto::record::data::Acl;
-use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::{AclResponse, DataResponse};
-use zkd_state::tree::{DataTree, EphemeralKind};
 use zklab_base::event::Role;
 use zklab_base::id::NodeId;
-use zklab_net::probe::session::{Response, Session, SessionError};
+use zklab_check::import::{ZnodeList, hash_acl, hash_data};
+use zklab_net::probe::session::{PathRead, ReadMethod, Session, SessionError};
 
 pub(crate) use self::client_writes::ClientWrites;
 use crate::cluster::Ensemble;
+use crate::cluster::status::NodeStatus;
+use crate::cluster::status_probe::probe_all_nodes;
 
 /// Number of requests in flight. It is below a server's default `globalOutstandingLimit` per follower.
 const BATCH_LEN: usize = 200;
@@ -79,43 +77,12 @@ struct ServerDifferences {
     forbidden: Vec<usize>,
 }
 
-fn hash_data(data: Option<&[u8]>) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write(data.unwrap_or_default());
-    hasher.finish()
-}
-
-fn hash_acl(acl: &[Acl]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    for entry in acl {
-        let scheme = entry.id.scheme.as_deref().unwrap_or_default();
-        (
-            entry.perms,
-            scheme,
-            entry.id.id.as_deref().unwrap_or_default(),
-        )
-            .hash(&mut hasher);
-    }
-    hasher.finish()
-}
-
 impl ImportedZnodes {
-    /// Lists the znodes outside `/zookeeper` that no server removes on its own.
-    pub(crate) fn of(tree: &DataTree, zxid: Zxid) -> Self {
-        let mut znodes = Vec::new();
-        for (path, node) in tree.znodes() {
-            let is_internal = path == "/zookeeper" || path.starts_with("/zookeeper/");
-            if !is_internal && node.ephemeral_kind() == EphemeralKind::Persistent {
-                znodes.push((path, (hash_data(node.data()), hash_acl(node.acl()))));
-            }
-        }
-        znodes.sort();
-
-        let (paths, hashes) = znodes.into_iter().unzip();
+    pub(crate) fn new(list: ZnodeList, zxid: Zxid) -> Self {
         Self {
             zxid,
-            paths,
-            hashes,
+            paths: list.paths,
+            hashes: list.hashes,
         }
     }
 
@@ -135,6 +102,7 @@ impl ImportedZnodes {
     ) -> ImportComparison {
         let mut result = ImportComparison::default();
         let read_count = Arc::new(AtomicUsize::new(0));
+        let status = probe_all_nodes(lab).await;
         let mut readers = JoinSet::new();
         for (node, view) in lab.reported_states() {
             let is_paused = view.process.is_some_and(|process| process.is_stopped());
@@ -142,8 +110,10 @@ impl ImportedZnodes {
                 && !is_paused
                 && (lab.has_serving_leader() || view.state != Some(Role::Leader));
             if accepts_clients {
-                let reading =
-                    Arc::clone(self).read_server(Arc::clone(lab), node, Arc::clone(&read_count));
+                let probed = status.nodes.iter().find(|probed| probed.id == node);
+                let method = probed.map_or_default(NodeStatus::read_method);
+                let counter = Arc::clone(&read_count);
+                let reading = Arc::clone(self).read_server(Arc::clone(lab), node, method, counter);
                 readers.spawn(async move { (node, reading.await) });
             } else if view.process.is_some() {
                 result.not_serving.push(node);
@@ -187,6 +157,7 @@ impl ImportedZnodes {
         self: Arc<Self>,
         lab: Arc<Ensemble>,
         node: NodeId,
+        method: ReadMethod,
         read_count: Arc<AtomicUsize>,
     ) -> Result<ServerDifferences, SessionError> {
         let timeout = lab.rejoin_timeout();
@@ -200,8 +171,14 @@ impl ImportedZnodes {
 
         let mut differences = ServerDifferences::default();
         for (number, paths) in self.paths.chunks(BATCH_LEN).enumerate() {
-            self.read_batch(&mut session, number * BATCH_LEN, paths, &mut differences)
-                .await?;
+            self.read_batch(
+                &mut session,
+                method,
+                number * BATCH_LEN,
+                paths,
+                &mut differences,
+            )
+            .await?;
             read_count.fetch_add(paths.len(), Ordering::Relaxed);
         }
 
@@ -213,25 +190,26 @@ impl ImportedZnodes {
     async fn read_batch(
         &self,
         session: &mut Session,
+        method: ReadMethod,
         first_index: usize,
         paths: &[String],
         differences: &mut ServerDifferences,
     ) -> Result<(), SessionError> {
-        let data = session.read_all(OpCode::GetData, paths).await?;
-        let acls = session.read_all(OpCode::GetAcl, paths).await?;
+        let data = session.get_all(paths, method).await?;
+        // The files have the ACLs too, but do not show what the server has made of them.
+        let acls = session.get_acls(paths).await?;
 
-        for (index, (data, acl)) in (first_index..).zip(data.iter().zip(&acls)) {
+        for (index, (data, acl)) in (first_index..).zip(data.into_iter().zip(acls)) {
             let (imported_data, imported_acl) = self.hashes[index];
-            let data = decode::<DataResponse>(data)?
+            let data = expected_result(data)?
                 .map(|response| Change::Data(hash_data(response.data.as_deref())));
-            let acl =
-                decode::<AclResponse>(acl)?.and_then(|response| match hash_acl(&response.acl) {
-                    // A server hides the digests from a client that may not administer the znode.
-                    hash if hash != imported_acl && response.acl.iter().any(is_masked) => {
-                        Err(ErrorCode::NoAuth)
-                    }
-                    hash => Ok(Change::Acl(hash)),
-                });
+            let acl = expected_result(acl)?.and_then(|response| match hash_acl(&response.acl) {
+                // A server hides the digests from a client that may not administer the znode.
+                hash if hash != imported_acl && response.acl.iter().any(is_masked) => {
+                    Err(ErrorCode::NoAuth)
+                }
+                hash => Ok(Change::Acl(hash)),
+            });
 
             for (found, imported) in [
                 (data, Change::Data(imported_data)),
@@ -279,12 +257,14 @@ impl ImportedZnodes {
     }
 }
 
-/// Decodes a response, or returns the error `NoNode` or `NoAuth` that it has instead.
-fn decode<R: Record>(response: &Response) -> Result<Result<R, ErrorCode>, SessionError> {
-    match ErrorCode::from_code(response.err) {
-        _ if response.err == 0 => Ok(Ok(response.decode()?)),
-        Some(code @ (ErrorCode::NoNode | ErrorCode::NoAuth)) => Ok(Err(code)),
-        _ => Err(SessionError::Refused(response.err)),
+/// Returns a response, or the error `NoNode` or `NoAuth` that the server has sent instead.
+fn expected_result<R>(read: PathRead<R>) -> Result<Result<R, ErrorCode>, SessionError> {
+    match read.result {
+        Ok(response) => Ok(Ok(response)),
+        Err(code) => match ErrorCode::from_code(code) {
+            Some(known @ (ErrorCode::NoNode | ErrorCode::NoAuth)) => Ok(Err(known)),
+            _ => Err(SessionError::Refused(code)),
+        },
     }
 }
 

@@ -8,6 +8,7 @@
 //! Invariant: the session's last zxid covers only the responses that its caller has taken, so a
 //! reconnect never skips a watch event that was discarded with the old connection.
 
+mod bulk_read;
 mod error;
 mod event;
 mod requests;
@@ -29,6 +30,7 @@ use zkd_proto::jute::Writer;
 use zkd_proto::record::opcode::OpCode;
 use zklab_base::clock::now_us;
 
+pub use self::bulk_read::{PathRead, ReadMethod};
 pub use self::error::SessionError;
 pub use self::event::{Response, SessionEvent, WatchEvent};
 pub use self::transport::ServerStream;

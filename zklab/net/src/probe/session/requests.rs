@@ -126,7 +126,7 @@ impl Session {
     }
 }
 
-fn encode_read(op: OpCode, path: &str, out: &mut Writer<'_>) {
+pub(super) fn encode_read(op: OpCode, path: &str, out: &mut Writer<'_>) {
     out.string(path);
     // Only `getACL` cannot set a watch.
     if op != OpCode::GetAcl {

@@ -41,7 +41,7 @@ impl ServerStream for TcpStream {
 pub(super) struct Transport {
     stream: Box<dyn ServerStream>,
     output: BytesMut,
-    decoder: FrameDecoder,
+    pub(super) decoder: FrameDecoder,
     /// The received frames, each with the time at which its last byte was read.
     frames: VecDeque<(u64, Bytes)>,
     /// Why the input has ended. It is reported after the last frame.
