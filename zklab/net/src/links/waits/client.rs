@@ -54,6 +54,8 @@ pub(super) struct Client {
     /// The negotiated session timeout, or the requested one before the first session.
     pub(super) timeout_us: u64,
     pub(super) last_response_us: u64,
+    /// The last session whose close has got no response. Its end is no loss.
+    pub(super) closed_session: i64,
     unanswered: Option<UnansweredWait>,
 }
 
@@ -65,13 +67,19 @@ impl Client {
             session: 0,
             timeout_us,
             last_response_us: 0,
+            closed_session: 0,
             unanswered: None,
         }
     }
 
+    /// Returns true if the client has a session that it has not asked to close.
+    pub(super) fn needs_session(&self) -> bool {
+        ![0, self.closed_session].contains(&self.session)
+    }
+
     /// Returns true if the client's session has had no response for its timeout.
     pub(super) fn is_overdue(&self, now_us: u64) -> bool {
-        self.session != 0 && now_us.saturating_sub(self.last_response_us) >= self.timeout_us
+        self.needs_session() && now_us.saturating_sub(self.last_response_us) >= self.timeout_us
     }
 
     /// Returns the earlier wait that a wait continues: one that has left a request unanswered, if

@@ -89,7 +89,7 @@ impl ClientLog {
 
     /// Reports the loss of the client's session, if it has one whose loss is new.
     pub(super) fn record_loss(&mut self, client: &Client, at_us: u64) {
-        if client.session != 0 && !self.is_lost(client.session) {
+        if client.needs_session() && !self.is_lost(client.session) {
             self.lost
                 .insert(client.session, Arc::clone(&client.owner.name));
             self.reports.add_loss(client, at_us);

@@ -411,6 +411,20 @@ fn closed_session_neither_waits_nor_is_lost() {
 }
 
 #[test]
+fn rejected_session_is_lost_unless_its_client_has_asked_to_close_it() {
+    for (code, loss_count) in [(CLOSE_SESSION, 0), (SET_DATA, 1)] {
+        let mut tracker = WaitTracker::default();
+        let id = tracker.connect(1, 9);
+        tracker.on_sent(id, &request(1, code, 0), 0);
+        tracker.close(id, 1000);
+
+        let rejected = tracker.greet(1, 9, 900);
+        tracker.grant(rejected, 0, 901);
+        assert_eq!(session_changes(&tracker.take_reports()).len(), loss_count);
+    }
+}
+
+#[test]
 fn idle_client_waits_only_from_noticing_that_the_server_has_closed() {
     for (has_server_closed, from_ms) in [(true, 3000), (false, 4000)] {
         let mut tracker = WaitTracker::default();

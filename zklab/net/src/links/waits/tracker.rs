@@ -397,8 +397,11 @@ impl WaitTracker {
         if let Some(start) = oldest {
             self.log.reports.add_wait(&client, start, at_us);
         }
-        if connection.is_closing && oldest.is_none() {
-            client.session = 0;
+        if connection.is_closing {
+            client.closed_session = client.session;
+            if oldest.is_none() {
+                client.session = 0;
+            }
         }
         self.absent.add_departed(client, at_us, &mut self.log);
     }
