@@ -229,7 +229,7 @@ fn every_check_has_a_defect() {
 
 fn interrupt_keeps_a_failure() {
     for (defect, program, element) in [
-        ("none", "false", "step s1 exit code 1"),
+        ("none", "false", "step s1: exit code 1"),
         ("fails-multis", "true", "<failure type=\"errors\""),
         ("none", "true", "<error type=\"interrupted\""),
     ] {

@@ -260,10 +260,7 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             let refusal = Err::<(), _>(LabError::usage("the lab is already running"));
             connection.send_final_response(refusal).await;
         }
-        Request::Status => {
-            let status = probe_all_nodes(ensemble).await;
-            connection.send_final_response(Ok(status)).await;
-        }
+        Request::Status => send_status(ensemble, connection).await,
         Request::Info => connection.send_final_response(Ok(lab.info())).await,
         Request::LastLoading => {
             let loading_us = ensemble.last_loading_us();
@@ -349,6 +346,11 @@ async fn handle_connection(lab: Arc<Lab>, mut connection: CommandConnection) {
             shut_down(&lab, removal, connection).await;
         }
     }
+}
+
+async fn send_status(ensemble: &Ensemble, connection: CommandConnection) {
+    let status = probe_all_nodes(ensemble).await;
+    connection.send_final_response(Ok(status)).await;
 }
 
 /// Returns the account from a time on the system clock, with the takeovers between applications.
