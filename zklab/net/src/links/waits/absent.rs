@@ -121,6 +121,11 @@ impl AbsentClients {
         })
     }
 
+    /// Returns true if a new session was taken to continue the client of this one.
+    pub(super) fn is_replaced(&self, session: i64) -> bool {
+        (self.waiting.get(&(session, 0))).is_some_and(|waiting| waiting.is_replaced)
+    }
+
     /// Removes the owner's client that a new session continues: the one that has waited longest.
     /// Clients that need a new session come before those that can still resume theirs.
     pub(super) fn take_by_owner(&mut self, owner: OwnerId, now_us: u64) -> Option<WaitingClient> {

@@ -1,7 +1,7 @@
 //! One client: a session, and the sessions that replace it.
 
 use zkd_proto::record::opcode::OpCode;
-use zklab_base::event::ClientWait;
+use zklab_base::event::{ClientWait, NOTABLE_WAIT_US};
 use zklab_base::id::NodeId;
 
 use super::owner::Owner;
@@ -84,12 +84,17 @@ impl Client {
 
     /// Returns the earlier wait that a wait continues: one that has left a request unanswered, if
     /// the pause between them is shorter than the new wait. A client that has read since then
-    /// continues it only with a write.
+    /// continues it only with a write, and an idle one only if the pause is not notable.
     fn continued_wait(&self, start: WaitStart, to_us: u64) -> Option<UnansweredWait> {
         let length_us = to_us.saturating_sub(start.at_us);
         self.unanswered.filter(|earlier| {
-            let is_longer = length_us > start.at_us.saturating_sub(earlier.ended_us);
-            is_longer && (!earlier.has_read || start.kind == RequestKind::Write)
+            let pause_us = start.at_us.saturating_sub(earlier.ended_us);
+            let may_be_retry = match start.kind {
+                RequestKind::Write => true,
+                RequestKind::Read => !earlier.has_read,
+                RequestKind::Internal => !earlier.has_read && pause_us < NOTABLE_WAIT_US,
+            };
+            may_be_retry && length_us > pause_us
         })
     }
 

@@ -309,6 +309,34 @@ fn answered_request_prevents_the_continuation_unless_it_is_less_than_the_lost_on
 }
 
 #[test]
+fn idle_time_on_a_live_connection_is_no_part_of_a_wait() {
+    for (pause_us, is_continued) in [(NOTABLE_WAIT_US - 1, true), (NOTABLE_WAIT_US, false)] {
+        let mut tracker = after_lost_request(1, SET_DATA);
+        let id = tracker.reconnect(9, 9, 1000);
+        tracker.ended();
+
+        tracker.close(id, 1_000_000 + pause_us);
+        tracker.reconnect(9, 9, 3000);
+        assert_eq!(tracker.ended()[0].1 == 100, is_continued);
+    }
+}
+
+#[test]
+fn client_that_closes_before_it_has_waited_has_left() {
+    for (age_us, has_left) in [(NOTABLE_WAIT_US - 1, true), (NOTABLE_WAIT_US, false)] {
+        let mut tracker = WaitTracker::default();
+        let id = tracker.connect(1, 9);
+        tracker.on_sent(id, &request(1, SET_DATA, 0), 0);
+        tracker.on_client_closed(id, age_us);
+
+        tracker.reconnect(0, 10, 9000);
+        let reports = tracker.take_reports();
+        assert_eq!(rows(&reports).is_empty(), has_left);
+        assert_eq!(session_changes(&reports).is_empty(), has_left);
+    }
+}
+
+#[test]
 fn steady_reads_after_a_lost_write_do_not_extend_the_wait() {
     let mut tracker = after_lost_request(1, SET_DATA);
     let id = tracker.reconnect(9, 9, 1000);

@@ -12,6 +12,7 @@ use std::collections::{BTreeSet, VecDeque};
 use hashbrown::HashMap;
 use zkd_proto::error::ErrorCode;
 use zkd_proto::record::opcode::OpCode;
+use zklab_base::event::NOTABLE_WAIT_US;
 use zklab_base::id::NodeId;
 
 use super::absent::{AbsentClients, WaitingClient, expected_for_us};
@@ -284,11 +285,8 @@ impl WaitTracker {
             return self.absent.add_waiting(waiting, &mut self.log);
         }
 
-        if ![0, granted].contains(&waiting.client.session) {
-            if waiting.client.is_overdue(at_us) {
-                self.log.record_loss(&waiting.client, at_us);
-            }
-            self.absent.add_waiting(waiting.replaced(), &mut self.log);
+        if waiting.client.session != granted {
+            self.record_replacement(&waiting, at_us);
         }
 
         let mut client = waiting.client;
@@ -306,6 +304,16 @@ impl WaitTracker {
         self.connections.insert(id, connection);
     }
 
+    /// Records that a new session continues this client, whose own session may still be resumed.
+    fn record_replacement(&mut self, waiting: &WaitingClient, at_us: u64) {
+        if waiting.client.is_overdue(at_us) {
+            self.log.record_loss(&waiting.client, at_us);
+        }
+        if waiting.client.session != 0 {
+            self.absent.add_waiting(waiting.replaced(), &mut self.log);
+        }
+    }
+
     /// Returns the client whose handshake has ended: the one that has its session, or else one of
     /// the same owner that lacks a connection, or else a new one.
     fn take_client(
@@ -315,6 +323,7 @@ impl WaitTracker {
         at_us: u64,
     ) -> WaitingClient {
         let owner = connection.owner.clone().unwrap_or_else(Owner::unknown);
+        let was_replaced = self.absent.is_replaced(handshake.session);
         let known = (self
             .absent
             .take_by_session(handshake.session, connection.opened))
@@ -324,6 +333,13 @@ impl WaitTracker {
             WaitingClient::new(client, connection.opened, at_us)
         });
 
+        // The client is still there, so the new session has continued another one of its owner.
+        if let Some(owner) = waiting.client.owner.id.filter(|_| was_replaced)
+            && let Some(other) = self.absent.take_by_owner(owner, at_us)
+        {
+            self.record_replacement(&other, at_us);
+        }
+
         waiting.start.at_us = waiting.start.at_us.min(connection.opened.at_us);
         waiting.last_attempt_us = at_us;
         waiting
@@ -332,8 +348,12 @@ impl WaitTracker {
     /// Records that the client has closed a connection.
     pub(super) fn on_client_closed(&mut self, id: ConnectionId, at_us: u64) {
         let has_left = self.connections.get(&id).is_some_and(|connection| {
-            let is_idle = connection.pending.is_empty() && !connection.has_server_closed;
-            is_idle && matches!(connection.phase, Phase::Serving(_))
+            // A client that gives up on its server has waited. One that exits need not have.
+            let has_waited = (connection.pending.front())
+                .is_some_and(|oldest| at_us.saturating_sub(oldest.at_us) >= NOTABLE_WAIT_US);
+            !has_waited
+                && !connection.has_server_closed
+                && matches!(connection.phase, Phase::Serving(_))
         });
         if has_left {
             self.end_client(id, at_us);
