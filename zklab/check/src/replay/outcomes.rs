@@ -306,7 +306,10 @@ impl Replay<'_, '_> {
             return;
         };
 
-        if self.writes.op(index).kind == OpKind::Multi {
+        // A multi is not to blame if it only shows that a failover has lost a write.
+        let contradicted = self.last_write_zxid(contradiction.path, contradiction.aspect);
+        let spans_failover = contradicted.is_some_and(|at| at.epoch() < self.now.epoch());
+        if self.writes.op(index).kind == OpKind::Multi && !spans_failover {
             contradiction.rule.get_or_insert(Rule::Multi);
         }
         self.report(contradiction, Some(index));
