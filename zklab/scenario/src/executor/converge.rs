@@ -492,6 +492,7 @@ impl Executor {
             return cluster.compare_trees(status).await;
         }
 
+        let status = &self.with_workload_ports(status).await;
         let login = self.lab.login();
         let trees = trees::compare(status, "/", &login).await?;
         let Some(root) = self.load.root() else {
@@ -507,6 +508,23 @@ impl Executor {
             login,
         };
         Some(trees::compare_metadata(status, trees, &scope).await)
+    }
+
+    /// Replaces each address that leads to the relay, where a reader would count as an application.
+    async fn with_workload_ports(&self, status: &Status) -> Status {
+        let mut status = status.clone();
+        let info = self.lab.call::<LabInfo>(Request::Info).await;
+        let Some(relay) = info.ok().and_then(|info| info.relay) else {
+            return status;
+        };
+
+        for node in &mut status.nodes {
+            let mut ports = relay.hosts.iter().zip(&relay.load);
+            if let Some((_, own)) = ports.find(|(shared, _)| **shared == node.addr) {
+                node.addr.clone_from(own);
+            }
+        }
+        status
     }
 
     /// Pauses the running applications of the case's own lab, so that they stop writing.
