@@ -144,7 +144,7 @@ fn exit_code_of_exec_step_affects_the_verdict() {
         text.contains("step look: exit code 9 from `echo it is gone; exit 9`"),
         "{text}"
     );
-    assert!(text.contains("\n         it is gone\n"), "{text}");
+    assert!(text.contains("\n       | it is gone\n"), "{text}");
 }
 
 #[test]

@@ -437,9 +437,9 @@ fn running_log_holds_an_election_back_until_its_outage_has_ended() {
     let mut lab = RecordedLab::new(3, "zkd");
     lab.kill(1000, 3);
     (1..=2).for_each(|node| lab.leave(1003, node));
-    lab.serve(1100, 2, "leader", 2);
     lab.add(1100, 0, "lab", "epoch.bumped", json!({"from": 1, "to": 2}));
-    lab.serve(1500, 1, "follower", 2);
+    lab.serve(1500, 2, "leader", 2);
+    lab.serve(1501, 1, "follower", 2);
 
     let mut log = RunningLog::new(500_000);
     log.extend(lab.events);

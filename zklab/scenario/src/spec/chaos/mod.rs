@@ -480,6 +480,11 @@ mod tests {
                     text += &format!("{:?}", (step.text(), step.at_us, &step.after, &step.when));
                 }
             }
+
+            // A later release ends a wait for a message sooner, which changes no fault either.
+            for node in (1..=nodes).map(NodeId) {
+                text = text.replace(&format!(", unless_serving: {:?}", Some(node)), "");
+            }
             (text.bytes()).fold(0_u32, |sum, byte| {
                 sum.wrapping_mul(31).wrapping_add(byte.into())
             })
