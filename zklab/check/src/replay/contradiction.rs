@@ -114,6 +114,18 @@ impl Replay<'_, '_> {
         self.writes.applied_zxid(self.last_write(path, aspect)?)
     }
 
+    /// Returns true if a lost write can explain a contradiction, so that no multi is to blame: a
+    /// failover has followed the contradicted write, or the model already differs from the servers.
+    pub(super) fn may_follow_from_loss(&self, contradiction: &Contradiction) -> bool {
+        let contradicted = self.last_write_zxid(contradiction.path, contradiction.aspect);
+        contradicted.is_some_and(|at| at.epoch() < self.now.epoch()) || self.has_diverged()
+    }
+
+    fn has_diverged(&self) -> bool {
+        let counts = &self.findings.violation_counts;
+        counts[Rule::AckedWrites as usize] + counts[Rule::Reads as usize] > 0
+    }
+
     /// Reports a contradiction by the operation `offender`, or by the final state. The witness is
     /// the contradicted write and then the offender, from which a run derives its signature.
     pub(super) fn report(&mut self, contradiction: Contradiction, offender: Option<OpIndex>) {
@@ -130,6 +142,7 @@ impl Replay<'_, '_> {
         let rejected_multi = self.znode(path).log.rejected_multi.filter(|_| {
             is_about_data && is_applied && !contradiction.is_lower && contradiction.rule.is_none()
         });
+        let rejected_multi = rejected_multi.filter(|_| !self.has_diverged());
 
         let rule = match contradiction.rule {
             Some(rule) => rule,

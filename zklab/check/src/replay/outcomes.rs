@@ -306,10 +306,8 @@ impl Replay<'_, '_> {
             return;
         };
 
-        // A multi is not to blame if it only shows that a failover has lost a write.
-        let contradicted = self.last_write_zxid(contradiction.path, contradiction.aspect);
-        let spans_failover = contradicted.is_some_and(|at| at.epoch() < self.now.epoch());
-        if self.writes.op(index).kind == OpKind::Multi && !spans_failover {
+        if self.writes.op(index).kind == OpKind::Multi && !self.may_follow_from_loss(&contradiction)
+        {
             contradiction.rule.get_or_insert(Rule::Multi);
         }
         self.report(contradiction, Some(index));
