@@ -51,8 +51,6 @@ use crate::os::{clock, pause_monitor};
 use crate::quorum_port::{LinkLimits, QuorumLinks};
 use crate::status_source::StatusSource;
 use crate::storage::identity_writer::{IdentityWriter, SharedIdentityFiles};
-use crate::storage::inline_sync::policy::InlineSyncPolicy;
-use crate::storage::inline_sync::watchdog;
 use crate::storage::{PurgeHandle, StorageThread};
 
 /// Command-line options of `zkd serve` that are not part of the configuration.
@@ -178,15 +176,16 @@ fn run_driver(runtime: Runtime, started: StartupResult) -> Result<(), ServeError
             return Err(error);
         }
     };
-    let queue = driver.storage.queue.clone();
+
     // Start the peer before any other task runs, so that a standalone server is already serving
     // when it accepts the first waiting client.
     let shutdown = runtime.block_on(async { driver.start() });
     let driver = runtime.spawn(driver.run(shutdown, inputs));
-    let shutdown = watchdog::run_with_watchdog(runtime, driver, queue.inline_trigger(), || {
-        queue.run_inline()
-    })
-    .map_err(|error| ServeError::unexpected("failed to start the watchdog thread", &error))?;
+    let ended = runtime.block_on(driver);
+    let shutdown = ended.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+
+    // The process is about to exit, so the connections' tasks need no cleanup.
+    std::mem::forget(runtime);
     if shutdown.status == ExitStatus::Success {
         return Ok(());
     }
@@ -296,7 +295,6 @@ async fn start_services(
         memory_monitor,
         flow_limits: flow,
         slow_log: SlowLog::default(),
-        inline_sync: InlineSyncPolicy::default(),
         clients,
         is_reading_arrivals: false,
         batches_awaiting_fsync: std::collections::VecDeque::new(),

@@ -49,7 +49,6 @@ use crate::os::memory_monitor::MemoryMonitor;
 use crate::quorum_port::{LinkRole, QuorumLinks};
 use crate::status::LeaderStatus;
 use crate::storage::identity_writer::IdentityWriter;
-use crate::storage::inline_sync::policy::InlineSyncPolicy;
 use crate::storage::{Job, StorageThread, txn_bytes};
 
 /// A timer that fires this late means that the process was stalled (stopped, swapped out or starved
@@ -106,7 +105,6 @@ pub(crate) struct RuntimeDriver {
     /// The limits that follow from the memory. A nearly full disk lowers them.
     pub(crate) flow_limits: FlowLimits,
     pub(crate) slow_log: SlowLog,
-    pub(crate) inline_sync: InlineSyncPolicy,
     pub(crate) clients: Arc<ClientPort>,
     /// True while a task reads the sockets for [`DriverInput::ArrivalsRead`].
     pub(crate) is_reading_arrivals: bool,
@@ -576,20 +574,8 @@ impl Driver for RuntimeDriver {
             monitor.lock().record_txns(txn_bytes(&writes));
         }
 
-        let earlier = self.batches_awaiting_fsync.len() - 1;
-        let received = self.server.stats().packets_received;
-        let is_uncontended = self.inline_sync.record_and_check_uncontended(
-            &writes,
-            earlier,
-            received,
-            clock::monotonic_us(),
-        );
         let job = Job::Batch(writes, batch_id, StdInstant::now());
-        if is_uncontended {
-            self.storage.queue.push_inline(job);
-        } else {
-            self.storage.push(job);
-        }
+        self.storage.push(job);
     }
 
     fn deliver(&mut self, deliveries: &[Delivery]) -> Result<(), TxnDecodeError> {

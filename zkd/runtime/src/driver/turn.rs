@@ -106,7 +106,6 @@ impl RuntimeDriver {
         submitted_us: u64,
         queue: &mut InputQueue,
     ) -> InputOutcome {
-        self.inline_sync.record_submits(submits.len());
         let dequeued = self.metrics.record_queue_wait(submitted_us, &submits);
 
         let mut now = clock::now();

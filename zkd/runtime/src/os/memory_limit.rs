@@ -10,7 +10,7 @@ use nix::unistd::{SysconfVar, sysconf};
 /// Limit in bytes that is assumed if none can be determined.
 const FALLBACK_BYTES: u64 = 4 << 30;
 /// Stack size in bytes of a main thread.
-pub(crate) const MAIN_STACK_BYTES: usize = 8 << 20;
+const MAIN_STACK_BYTES: usize = 8 << 20;
 /// Stack size in bytes that Rust gives to other threads.
 const THREAD_STACK_BYTES: usize = 2 << 20;
 

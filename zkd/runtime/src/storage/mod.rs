@@ -7,11 +7,13 @@
 //! The next fsync starts as soon as the previous one has finished. A pause of up to 750 µs between
 //! them saved fsyncs, but cost 256 writers 15 % of their throughput. Holding new requests back
 //! during an fsync gained nothing either.
+//!
+//! No fsync runs on the event loop, although that would save two context switches. A slow one would
+//! delay this server's clients while the other servers form a quorum.
 
 pub(crate) mod auto_discarded;
 pub(crate) mod backlog;
 pub(crate) mod identity_writer;
-pub(crate) mod inline_sync;
 mod queue;
 pub(crate) mod set_aside;
 mod snapshot_task;
@@ -53,10 +55,6 @@ use crate::os::memory_budget::MemoryBudget;
 
 /// Number of znodes that a snapshot serializes per acquisition of the tree's read lock.
 const SNAPSHOT_CHUNK_NODES: usize = 256;
-
-/// An fsync runs inline only if the last one was faster than this. Compared with a slower fsync,
-/// two context switches are negligible.
-const INLINE_FSYNC_LATENCY_MAX: Duration = Duration::from_millis(1);
 
 /// Size of the ensemble for which the chunks of the transaction log for learners are sized.
 const TYPICAL_MEMBERS: usize = 5;
@@ -187,7 +185,7 @@ struct BackgroundContext {
 
 /// Handle of the storage thread.
 pub(crate) struct StorageThread {
-    pub(crate) queue: JobQueue,
+    queue: JobQueue,
     pub(crate) free_space: Arc<FreeSpace>,
     thread: std::thread::JoinHandle<()>,
     catch_up: CatchUpReader,
@@ -383,10 +381,6 @@ struct BatchExecutorContext {
     durable_zxid: Arc<AtomicI64>,
     /// An fsync that takes longer is logged (`fsync.warningthresholdms`).
     fsync_warning_threshold: Duration,
-    /// Duration of the last fsync that covered transactions.
-    last_fsync_duration: Duration,
-    /// `Some` while the completions wait for the end of an [`InlineRun`](queue::InlineRun).
-    held_completions: Option<Vec<Input>>,
 }
 
 impl Host<RealDisk> for BatchExecutorContext {
@@ -408,10 +402,7 @@ impl Host<RealDisk> for BatchExecutorContext {
             Completion::BatchDurable(batch_id) => Input::Wrote(batch_id),
             Completion::Reloaded(batch_id, recovered) => Input::Reloaded(batch_id, recovered),
         };
-        match &mut self.held_completions {
-            Some(held) => held.push(input),
-            None => self.driver.send_input(input),
-        }
+        self.driver.send_input(input);
     }
 
     fn fsync(&mut self, storage: &mut Storage<RealDisk>, txns: u64) -> Result<(), StorageError> {
@@ -424,7 +415,6 @@ impl Host<RealDisk> for BatchExecutorContext {
         }
 
         if txns > 0 {
-            self.last_fsync_duration = took;
             self.metrics.sync_processor_batch_size.record(txns);
             let flushed = &self.metrics.sync_processor_queue_flush_time_ms;
             flushed.record_us(micros(took));
@@ -481,8 +471,6 @@ impl Worker {
                 old_files_lock: Arc::default(),
                 durable_zxid,
                 fsync_warning_threshold: slow_sync,
-                last_fsync_duration: Duration::ZERO,
-                held_completions: None,
             },
             snapshots: SnapshotThreads::default(),
             upkeep: Upkeep::default(),
@@ -499,7 +487,6 @@ impl Worker {
         &mut self,
         first: Job,
         jobs: &Receiver<Job>,
-        is_inline: bool,
     ) -> Result<bool, StorageError> {
         let mut next = Some(first);
         while let Some(job) = next {
@@ -511,13 +498,7 @@ impl Worker {
             self.execute(job)?;
             next = jobs.try_recv().ok();
         }
-        self.host.held_completions = is_inline.then(Vec::new);
         self.flush_and_snapshot_if_due().map(|()| true)
-    }
-
-    /// Returns true if the next fsync is likely to be fast enough to run inline.
-    fn is_fsync_fast(&self) -> bool {
-        self.host.last_fsync_duration < INLINE_FSYNC_LATENCY_MAX && !self.snapshots.is_busy()
     }
 
     fn close(&mut self) -> Result<(), StorageError> {
@@ -732,11 +713,7 @@ mod tests {
         worker.execute(PurgeHandle::job(3)).unwrap();
         worker.execute(batch(1)).unwrap();
         worker.flush_and_snapshot_if_due().unwrap();
-        assert_ne!(
-            worker.host.last_fsync_duration,
-            Duration::ZERO,
-            "written and synced"
-        );
+        assert_eq!(worker.host.durable_zxid.load(Ordering::Acquire), 20);
         drop(guard);
     }
 
