@@ -13,6 +13,7 @@
 use bytes::Bytes;
 use parking_lot::RwLock;
 use zkd_proto::ids::{Epoch, Zxid};
+use zkd_proto::prng::Prng;
 use zkd_state::tree::DataTree;
 
 pub mod backup;
@@ -119,8 +120,8 @@ pub struct StorageOptions {
     pub initialize: bool,
     /// `snapshot.trust.empty`: whether logs may be replayed without a snapshot.
     pub trust_empty_snapshot: bool,
-    /// Seed for randomizing when snapshots are due, so that the servers of an ensemble do not take
-    /// them at the same time.
+    /// Seed for randomizing when snapshots and zero fills are due, so that the servers of an ensemble
+    /// do not write them at the same time.
     pub seed: u64,
 }
 
@@ -579,12 +580,14 @@ impl<D: Disk> Storage<D> {
 
 /// Creates a log writer that continues after the transaction `last`.
 fn log_writer<D: Disk>(disk: &D, options: &StorageOptions, last: Zxid) -> LogWriter<D> {
-    LogWriter::new(
+    let mut writer = LogWriter::new(
         disk.clone(),
         options.prealloc_bytes,
         options.force_sync,
         last,
-    )
+    );
+    writer.fill_sizes = Prng::new(options.seed);
+    writer
 }
 
 /// Estimated overhead in bytes of one transaction in memory and on the wire.

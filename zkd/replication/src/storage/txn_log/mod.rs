@@ -26,9 +26,12 @@
 //! # Preallocation
 //!
 //! As in Apache ZooKeeper, a file grows in steps of `preAllocSize` after its 16-byte header, and
-//! keeps its zero padding. Only the next 256 KiB of padding are written; the rest is sparse.
+//! keeps its zero padding. Only about the next 256 KiB of padding are written; the rest is sparse.
 //! `fdatasync` then has no block to allocate (135 µs instead of 200 µs for a growing file, measured
 //! on ext4), and an idle server uses little disk space. Large batches grow the file themselves.
+//!
+//! Each fill has a random size. The logs of an ensemble have the same offsets, so its servers would
+//! otherwise all fill at the same write, and no quorum could hide the delay.
 //!
 //! The zeros are written one page at a time. A single write could become one 256 KiB folio in the
 //! page cache, all of which would be accounted as written at every fsync of one page.
@@ -52,6 +55,7 @@ pub use reader::LogReader;
 pub(super) use reader::{FileReader, HeaderStatus, LogEnding, ReadOutcome, ScannedLog};
 use zkd_proto::ids::{Epoch, Zxid};
 use zkd_proto::jute::Record;
+use zkd_proto::prng::Prng;
 use zkd_proto::record::persistence::FileHeader;
 
 use self::index::IndexCursor;
@@ -61,7 +65,7 @@ pub(super) use super::log_format::{RECORD_FRAMING_LEN, encode_record, file_name,
 use super::sync_marker::{self, MarkerFile, SyncMarker};
 use super::{StorageError, corruption};
 
-/// Number of zero bytes that are physically written ahead of the last record.
+/// Mean number of zero bytes that are physically written ahead of the last record.
 const ZERO_FILL_AHEAD_BYTES: u64 = 256 * 1024;
 /// No zeros are written after a batch of this size. Similar batches would use them up within a few
 /// fsyncs, so that the log would be written twice to save little.
@@ -99,6 +103,8 @@ pub(super) struct LogWriter<D: Disk> {
     prealloc_bytes: u64,
     /// Whether zeros are written ahead of the records, which makes an fsync faster.
     pub(super) fills_ahead: bool,
+    /// Draws the size of each zero fill.
+    pub(super) fill_sizes: Prng,
     force_sync: bool,
     /// The file being written; `None` until the next append starts one.
     file: Option<OpenLog<D::File>>,
@@ -146,6 +152,7 @@ impl<D: Disk> LogWriter<D> {
             disk,
             prealloc_bytes,
             fills_ahead: true,
+            fill_sizes: Prng::new(0),
             force_sync,
             file: None,
             rolls_on_next_append: false,
@@ -213,7 +220,8 @@ impl<D: Disk> LogWriter<D> {
             log.fsync(&self.disk)?;
         }
 
-        log.write(&self.batch, self.prealloc_bytes, self.fills_ahead)?;
+        let fill_sizes = self.fills_ahead.then_some(&mut self.fill_sizes);
+        log.write(&self.batch, self.prealloc_bytes, fill_sizes)?;
         self.batch.clear();
         self.batch.shrink_to(BATCH_RETAINED_CAPACITY);
 
@@ -275,7 +283,7 @@ impl<D: Disk> LogWriter<D> {
     }
 
     /// Creates the log file that starts with `first`.
-    fn create_file(&self, first: Zxid) -> Result<OpenLog<D::File>, StorageError> {
+    fn create_file(&mut self, first: Zxid) -> Result<OpenLog<D::File>, StorageError> {
         let name = file_name(first);
         let path = self.disk.path(Dir::Log, &name);
         self.ensure_no_records(&name, &path)?;
@@ -298,11 +306,8 @@ impl<D: Disk> LogWriter<D> {
             allocated_end: 0,
             length: FileHeader::LEN as u64,
         };
-        log.write(
-            &FileHeader::log().to_vec(),
-            self.prealloc_bytes,
-            self.fills_ahead,
-        )?;
+        let fill_sizes = self.fills_ahead.then_some(&mut self.fill_sizes);
+        log.write(&FileHeader::log().to_vec(), self.prealloc_bytes, fill_sizes)?;
 
         if self.force_sync {
             let mut marker = SyncMarker::for_new_log(&log.file, self.last)
@@ -339,12 +344,12 @@ impl<D: Disk> LogWriter<D> {
 }
 
 impl<F: DiskFile> OpenLog<F> {
-    /// Appends `batch`, and extends and zero-fills the padding if necessary.
+    /// Appends `batch`, and extends the padding if necessary. Without `fill_sizes`, it stays sparse.
     fn write(
         &mut self,
         batch: &[u8],
         prealloc_bytes: u64,
-        fills_ahead: bool,
+        fill_sizes: Option<&mut Prng>,
     ) -> Result<(), StorageError> {
         let end = self.position + batch.len() as u64;
         if prealloc_bytes > 0 {
@@ -367,12 +372,12 @@ impl<F: DiskFile> OpenLog<F> {
 
         let is_past_filled = end > self.allocated_end;
         self.allocated_end = self.allocated_end.max(end);
-        if fills_ahead
+        if let Some(sizes) = fill_sizes
             && prealloc_bytes > 0
             && is_past_filled
             && batch.len() < ZERO_FILL_BATCH_BYTES_MAX
         {
-            self.zero_fill_ahead()?;
+            self.zero_fill_ahead(ZERO_FILL_AHEAD_BYTES / 2 + sizes.below(ZERO_FILL_AHEAD_BYTES))?;
         }
         Ok(())
     }
@@ -403,10 +408,10 @@ impl<F: DiskFile> OpenLog<F> {
         Ok(())
     }
 
-    /// Writes zeros ahead of the last record.
-    fn zero_fill_ahead(&mut self) -> Result<(), StorageError> {
+    /// Writes `count` zeros ahead of the last record.
+    fn zero_fill_ahead(&mut self, count: u64) -> Result<(), StorageError> {
         let page = ZERO_PAGE.len() as u64;
-        let to = self.length.min(self.allocated_end + ZERO_FILL_AHEAD_BYTES);
+        let to = self.length.min(self.allocated_end + count);
         while self.allocated_end < to {
             let rest = (page - self.allocated_end % page).min(to - self.allocated_end);
             let zeros = usize::try_from(rest).map_or(&ZERO_PAGE[..], |rest| &ZERO_PAGE[..rest]);
@@ -427,6 +432,32 @@ impl<F: DiskFile> OpenLog<F> {
 mod tests {
     use super::*;
     use crate::storage::faulty_disk::FaultyDisk;
+
+    /// Returns the numbers of the writes, of 4 KB each, at which a server fills its log.
+    fn filling_writes(seed: u64) -> Vec<i64> {
+        let disk = FaultyDisk::with_unique_device_id();
+        let mut writer = LogWriter::new(disk, 8 << 20, false, Zxid::ZERO);
+        writer.fill_sizes = Prng::new(seed);
+
+        let mut fills = Vec::new();
+        for number in 1..=1500 {
+            writer.append(Zxid(number), &[7; 4000]).unwrap();
+            let before = writer.file.as_ref().unwrap().allocated_end;
+            writer.sync().unwrap();
+            if writer.file.as_ref().unwrap().allocated_end != before {
+                fills.push(number);
+            }
+        }
+        fills
+    }
+
+    #[test]
+    fn servers_rarely_fill_their_logs_at_the_same_write() {
+        let [first, second] = [1, 2].map(filling_writes);
+        assert!((18..=28).contains(&first.len()), "{first:?}");
+        let common = first.iter().filter(|number| second.contains(number));
+        assert!(common.count() <= 3, "{first:?} {second:?}");
+    }
 
     #[test]
     fn the_buffer_exceeds_a_full_batch_by_at_most_one_record() {
