@@ -15,7 +15,7 @@
 //! it. An Apache leader expires such a session within a tick. Counterpart: `pRequest2Txn`, case
 //! `closeSession`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use zkd_proto::ids::{SessionId, Xid, Zxid};
 use zkd_proto::planted::{self, Planted};
@@ -60,7 +60,7 @@ pub(super) struct CloseStep {
 
 /// Ephemerals that one transaction deletes.
 struct DeleteBatch {
-    paths: BTreeSet<String>,
+    paths: Vec<String>,
     /// Whether these are all of the session's remaining ephemerals.
     is_last: bool,
 }
@@ -119,9 +119,6 @@ impl Prep {
         let session = context.request.session;
         context.sessions.set_closing(session);
         let mut part = self.next_batch(context, session);
-        if planted::is(Planted::EphemeralOutlives) {
-            part.paths.pop_last();
-        }
 
         if !part.is_last {
             let request = context.request.clone();
@@ -138,6 +135,10 @@ impl Prep {
             }
         }
 
+        part.paths.sort_unstable();
+        if planted::is(Planted::EphemeralOutlives) {
+            part.paths.pop();
+        }
         for path in &part.paths {
             self.record_delete(context, path);
         }
@@ -149,7 +150,7 @@ impl Prep {
                 cxid: context.request.cxid,
                 kind: OpCode::CloseSession,
                 txn: Txn::CloseSession(CloseSessionTxn {
-                    paths: lists_paths.then(|| part.paths.into_iter().collect()),
+                    paths: lists_paths.then_some(part.paths),
                 }),
             };
         }
@@ -187,7 +188,7 @@ impl Prep {
                 usize::MAX
             };
 
-        let mut paths = BTreeSet::new();
+        let mut paths = Vec::new();
         for path in self.outstanding.ephemerals(context.tree, session) {
             let length = path_overhead + path.len();
             // The first path always fits, because its create txn did.
@@ -197,9 +198,8 @@ impl Prep {
                     is_last: false,
                 };
             }
-            if paths.insert(path) {
-                capacity = capacity.saturating_sub(length);
-            }
+            paths.push(path);
+            capacity = capacity.saturating_sub(length);
         }
 
         DeleteBatch {

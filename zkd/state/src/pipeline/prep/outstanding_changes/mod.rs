@@ -16,7 +16,7 @@
 
 mod path_map;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, LazyLock};
 
 use hashbrown::HashMap;
@@ -309,29 +309,26 @@ impl OutstandingChanges {
         }
     }
 
-    /// Returns the paths of the ephemerals that `session` will own. A path may appear more than
-    /// once.
+    /// Returns the paths of the ephemerals that `session` will own, once each.
     pub(super) fn ephemerals(
         &self,
         tree: &DataTree,
         session: SessionId,
     ) -> impl Iterator<Item = String> {
-        let pending_state = |path: &str| self.by_path.get(path).map(|change| change.state.as_ref());
-        let is_owned = move |state: Option<&PendingNodeState>| {
+        let unchanged = tree
+            .ephemerals(session)
+            .filter(|path| self.by_path.get(path).is_none());
+
+        let is_owned = |path: &&Arc<str>| {
+            let state = self
+                .by_path
+                .get(path)
+                .and_then(|change| change.state.as_ref());
             state.is_some_and(|state| state.ephemeral_owner() == session)
         };
-        let existing = tree
-            .ephemerals(session)
-            .filter(move |path| pending_state(path).is_none_or(is_owned));
-        let pending = self
-            .ephemeral_changes_by_session
-            .get(&session)
-            .into_iter()
-            .flatten();
-        let pending = pending
-            .filter(move |path| pending_state(path).is_some_and(is_owned))
-            .map(|path| path.to_string());
-        existing.chain(pending)
+        let changes = self.ephemeral_changes_by_session.get(&session);
+        let changed = BTreeSet::from_iter(changes.into_iter().flatten().filter(is_owned));
+        unchanged.chain(changed.into_iter().map(ToString::to_string))
     }
 }
 
