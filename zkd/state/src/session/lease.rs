@@ -24,6 +24,9 @@ use super::TouchCell;
 /// another client sees the expiry.
 const LEASE_MARGIN_DIVISOR: u64 = 8;
 
+/// Clients ping three times per session timeout.
+const PINGS_PER_TIMEOUT: u64 = 3;
+
 /// The part of the lease state that all connections of a server share.
 #[derive(Debug, Default)]
 pub struct Leases {
@@ -80,8 +83,24 @@ impl Leases {
 
     /// Returns true if a quorum has confirmed this server's leader after `at`.
     pub fn is_leader_confirmed_since(&self, at: Instant) -> bool {
+        self.leader_confirmed_at() > at
+    }
+
+    fn leader_confirmed_at(&self) -> Instant {
         let as_leader = self.common_lease_start.load(Ordering::Acquire);
-        as_leader.max(self.last_confirmed_renewal_sent.load(Ordering::Acquire)) > at.0
+        Instant(as_leader.max(self.last_confirmed_renewal_sent.load(Ordering::Acquire)))
+    }
+
+    /// Returns true if the connection has a lease, and a quorum has confirmed this server's leader
+    /// within the client's ping interval. The lease of a server that is cut off stays valid for
+    /// longer, but ends too late for some clients to resume their sessions elsewhere.
+    pub(crate) fn is_being_renewed(&self, cell: &TouchCell, now: Instant) -> bool {
+        let is_valid = self.close_deadline(cell).is_some_and(|end| now < end);
+        let interval_ms = u64::from(cell.timeout_ms().unsigned_abs()) / PINGS_PER_TIMEOUT;
+        let confirmed_at = self
+            .leader_confirmed_at()
+            .max(cell.lease_start().unwrap_or_default());
+        is_valid && !self.is_unlimited && now.ms_since(confirmed_at) < interval_ms
     }
 
     /// Returns when the connection must be closed, or `None` if it needs no lease.

@@ -3,7 +3,8 @@
 //! # Ordering
 //!
 //! - Responses are sent in the order of the requests. Clients match each response to their oldest
-//!   pending request and drop the connection if the xids differ.
+//!   pending request and drop the connection if the xids differ. Only the response to a ping can
+//!   overtake others, because clients recognize it by its xid.
 //! - A read is served immediately, unless an earlier write of the same session is in flight. It is
 //!   then queued, and runs after that write is applied and before the session's next write. Running
 //!   earlier would miss the session's own write; running later would show a write that the client
@@ -509,12 +510,20 @@ impl FrameProcessor<'_, '_> {
                 state.close_reason = Some(CloseReason::NoCredentials);
                 state.phase = ConnectionPhase::Closing;
             }
+            Some(OpCode::Ping)
+                if state.can_answer_ping_early(
+                    self.server.leases(),
+                    self.touch,
+                    self.now.instant,
+                ) =>
+            {
+                state.send_early_ping_response(self.now.instant);
+                self.stats.sent += 1;
+                self.server.metrics().operations.record(OpCode::Ping);
+            }
             Some(op) if is_read(op) => {
                 let xid = if op == OpCode::Ping { xid::PING } else { xid };
-                // A slow disk must not make a client that has just reconnected time out again.
-                let is_unblocked = state.has_no_pending_requests()
-                    || op == OpCode::Ping && state.awaits_only_reconnect_sync();
-                if !is_unblocked {
+                if !state.has_no_pending_requests() {
                     return self.queue_read(state, xid, op, take_frame_body(input, length));
                 }
                 self.serve_read(state, xid, op, body);

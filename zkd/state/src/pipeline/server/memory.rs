@@ -10,14 +10,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use zkd_proto::error::ErrorCode;
-use zkd_proto::record::opcode::OpCode;
-use zkd_proto::record::proto::xid;
 use zkd_proto::time::Instant;
 
 use super::ZkServer;
 use crate::pipeline::admission::budget::{Account, ClientBudget};
-use crate::pipeline::connection::state::{ConnectionPhase, PreparedResponse};
+use crate::pipeline::connection::state::ConnectionPhase;
 use crate::pipeline::{CloseReason, ServerCnxn, keeper};
 
 impl ZkServer {
@@ -70,15 +67,13 @@ impl ZkServer {
     /// two of its pings.
     pub fn keep_waiting_client_alive(&self, cnxn: &ServerCnxn, now: Instant) {
         cnxn.touch_session(self, now);
-        let tree = self.tree().read();
         let mut state = cnxn.state_mut();
         let last = state.last_response_at();
         if state.phase == ConnectionPhase::Serving
             && now.ms_since(last) >= super::timeout_ms(state.session.timeout_ms) / 6
             && !self.leases().has_ended(cnxn.touch(), now)
         {
-            let response = PreparedResponse::new(None, ErrorCode::Ok);
-            state.send_prepared(&tree, xid::PING, OpCode::Ping.code(), response, now);
+            state.send_early_ping_response(now);
             cnxn.wake();
         }
     }

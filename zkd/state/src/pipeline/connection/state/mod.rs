@@ -26,6 +26,7 @@
 
 mod activity;
 mod counters;
+mod early_ping;
 mod failover;
 mod keeper;
 mod large_read;
@@ -195,12 +196,6 @@ impl ConnectionState {
             last_latency_ms: last.map_or(0, |last| last.latency_ms),
             latency: self.counters.latency,
         }
-    }
-
-    /// Returns true if only the `sync` request that follows a reconnect is pending.
-    pub(crate) fn awaits_only_reconnect_sync(&self) -> bool {
-        self.pending.len() == 1
-            && matches!(self.pending.front(), Some(PendingRequest::Attaching { .. }))
     }
 
     /// Returns when the last response was encoded, which may be the connect response.

@@ -3,6 +3,7 @@
 
 mod backpressure;
 mod harness;
+mod pings;
 mod reads;
 mod sessions;
 
