@@ -8,6 +8,7 @@
 //! the socket takes, and a link is not read while too much of its input waits for the event loop
 //! or, on a learner, for the disk. TCP then slows the sender down.
 
+mod echo_repeater;
 mod outbox;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -37,6 +39,7 @@ use zkd_replication::zab::Outgoing;
 use zkd_state::pipeline::ZkServer;
 use zkd_state::tree::SnapshotCursor;
 
+use self::echo_repeater::{EchoLink, EchoRepeater};
 use self::outbox::{Outbox, OutboxWriter, Segment};
 use crate::election_port::ElectionContact;
 use crate::inbox::{DriverInput, DriverSender};
@@ -108,6 +111,7 @@ pub(crate) struct QuorumLinks {
     next_id: AtomicU64,
     /// The task that accepts learners; `None` while the port is closed.
     accept_task: Mutex<Option<AbortHandle>>,
+    echo_repeater: EchoRepeater,
 }
 
 impl QuorumLinks {
@@ -118,7 +122,9 @@ impl QuorumLinks {
         handshake: PeerHandshake,
     ) -> Self {
         let budget = MemoryBudget::from_config(&server.options().load);
+        let leader_timeout = Duration::from_millis(server.options().modes.leader_timeout_ms.into());
         Self {
+            echo_repeater: EchoRepeater::new(leader_timeout),
             budget,
             backlog: Arc::new(DiskBacklog::new(budget.disk_backlog_max())),
             driver,
@@ -346,17 +352,28 @@ impl QuorumLinks {
 
         let serving = async {
             let heartbeat = Some(packet::HEARTBEAT.to_be_bytes()[0]);
-            if side == LinkRole::Heartbeat
-                || side == LinkRole::Leader && stream.peek_byte().await.ok() == Some(heartbeat)
-            {
+            let sends_echoes =
+                side == LinkRole::Leader && stream.peek_byte().await.ok() == Some(heartbeat);
+            if sends_echoes || side == LinkRole::Heartbeat {
                 // Linux doubles the retransmission interval under BBR, whatever the other options.
                 let _ = SockRef::from(stream.socket()).set_tcp_congestion(b"reno");
             }
+
+            let socket = stream.socket().as_raw_fd();
             let congestion = CongestionCheck::new(stream.socket());
             let (read, write) = stream.into_split();
+            let write = Arc::new(tokio::sync::Mutex::new(write));
+            let _repeating = sends_echoes.then(|| {
+                self.echo_repeater.watch(EchoLink {
+                    socket,
+                    write: Arc::clone(&write),
+                    outbox: Arc::clone(&outbox),
+                })
+            });
+
             tokio::select! {
                 end = self.run_read_loop(link, side, read) => end,
-                end = self.run_write_loop(link, &outbox, write, congestion) => end,
+                end = self.run_write_loop(link, &outbox, &write, congestion) => end,
             }
         };
 
@@ -480,9 +497,10 @@ impl QuorumLinks {
         &self,
         link: LinkId,
         outbox: &Outbox,
-        mut write: WriteHalf,
+        shared_write: &tokio::sync::Mutex<WriteHalf>,
         mut congestion: CongestionCheck,
     ) -> CloseReason {
+        let mut write = shared_write.lock().await;
         loop {
             let (segment, closed) = outbox.pop_with_close_flag();
             let written = match segment {
@@ -498,8 +516,10 @@ impl QuorumLinks {
                 }
                 None if closed => return CloseReason::ClosedLocally,
                 None => {
+                    drop(write);
                     congestion.wait_after_write().await;
                     outbox.wake.notified().await;
+                    write = shared_write.lock().await;
                     Ok(())
                 }
             };

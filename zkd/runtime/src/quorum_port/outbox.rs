@@ -50,6 +50,7 @@ struct Queue {
     /// True between a queued SNAP and its NEWLEADER.
     is_between_snap_and_newleader: bool,
     has_queued_snapshot: bool,
+    last_heartbeat: Option<QuorumPacket>,
     is_closed: bool,
 }
 
@@ -86,6 +87,13 @@ impl Outbox {
     /// Returns true if a SNAP was ever queued.
     pub(super) fn has_queued_snapshot(&self) -> bool {
         self.queue.lock().has_queued_snapshot
+    }
+
+    /// Returns the last HEARTBEAT packet that was queued, encoded, unless the link is closed.
+    pub(super) fn last_heartbeat(&self) -> Option<Vec<u8>> {
+        let queue = self.queue.lock();
+        let heartbeat = queue.last_heartbeat.as_ref().filter(|_| !queue.is_closed);
+        heartbeat.map(Record::to_vec)
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -158,6 +166,9 @@ impl Queue {
                 self.encode(|out| out.int(-1));
             }
             _ => self.encode(|out| packet.encode(out)),
+        }
+        if packet.kind == packet::HEARTBEAT {
+            self.last_heartbeat = Some(packet);
         }
     }
 

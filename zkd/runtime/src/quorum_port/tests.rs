@@ -88,6 +88,30 @@ async fn a_mark_is_reported_only_after_the_packets_before_it_were_written() {
     assert!(matches!(input, DriverInput::Peer(Input::Flushed(_))));
 }
 
+#[tokio::test]
+async fn busy_leader_repeats_its_last_echo_for_a_heartbeat() {
+    let mut pair = link(LinkRole::Leader, None).await;
+    let heartbeat = QuorumPacket::with_payload(packet::HEARTBEAT, Zxid(7), vec![1, 2, 3]);
+    let bytes = heartbeat.to_vec();
+    pair.stream.write_all(&bytes).await.unwrap();
+    pair.links.send([(LinkId(1), Outgoing::Packet(heartbeat))]);
+    let mut echo = vec![0; bytes.len()];
+    pair.stream.read_exact(&mut echo).await.unwrap();
+
+    // This thread is the event loop, and computes from here on.
+    let mut learner = pair.stream.into_std().unwrap();
+    let began = Instant::now();
+    let mut heartbeats = 0;
+    while learner.peek(&mut echo).ok() != Some(bytes.len()) {
+        assert!(began.elapsed() < Duration::from_secs(60));
+        if began.elapsed() >= Duration::from_millis(100) * heartbeats {
+            std::io::Write::write_all(&mut learner, &bytes).unwrap();
+            heartbeats += 1;
+        }
+    }
+    assert_eq!(echo, bytes);
+}
+
 #[test]
 fn interleaved_packets_reach_their_own_links_in_order() {
     let (links, _inputs) = links(None);
