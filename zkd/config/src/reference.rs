@@ -7,16 +7,11 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::launch_inputs::Treatment;
-use crate::launch_inputs::table::{InputRow, ROWS};
 use crate::settings::{self, Setting, SettingSource};
 use crate::{Config, unknown_keys, unsupported};
 
 /// Starts a table whose rows are generated.
 const GENERATED_TABLE_HEADER: &str = "| Key | Default | Values | Flag | Description |";
-
-/// Starts the table of launch inputs, which is generated entirely.
-const LAUNCH_TABLE_HEADER: &str = "| Treatment | Inputs |\n|---|---|\n";
 
 fn page_path() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md")
@@ -85,32 +80,7 @@ fn reference_matches_settings_tables() {
         missing.is_empty(),
         "add a row \"| `KEY` | description |\" to configuration.md for {missing:?}"
     );
-    zkd_proto::golden::assert_golden(page_path(), &with_launch_table(&generated));
-}
-
-/// Replaces the rows of the table of launch inputs in `page`.
-fn with_launch_table(page: &str) -> String {
-    let (before, rest) = page.split_once(LAUNCH_TABLE_HEADER).unwrap();
-    let (_, after) = rest.split_once("\n\n").unwrap();
-    let groups = ROWS.chunk_by(|a, b| treatment_name(a) == treatment_name(b));
-    let rows = String::from_iter(groups.map(launch_row));
-    format!("{before}{LAUNCH_TABLE_HEADER}{rows}\n{after}")
-}
-
-/// Formats consecutive rows that have the same treatment.
-fn launch_row(rows: &[InputRow]) -> String {
-    let patterns = rows.iter().flat_map(|row| row.patterns.split_whitespace());
-    let inputs = Vec::from_iter(patterns.map(|pattern| format!("`{pattern}`"))).join(" ");
-    format!("| {} | {inputs} |\n", treatment_name(&rows[0]))
-}
-
-fn treatment_name(row: &InputRow) -> &'static str {
-    match row.treatment {
-        Treatment::Apply => "Applied",
-        Treatment::Refuse(_) => "Refused",
-        Treatment::Warn => "A warning names the replacement",
-        Treatment::Harmless => "Harmless",
-    }
+    zkd_proto::golden::assert_golden(page_path(), &generated);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! Invariant: only a row of `table` lets an input go unreported. No message contains the value of
 //! an input, which may be a password. The parser reports the flags that name a key of `zoo.cfg`.
 
-pub(crate) mod table;
+mod table;
 #[cfg(test)]
 mod tests;
 
