@@ -110,7 +110,7 @@ pub struct BenchArgs {
     /// Run background clients on every server, and report their latency and late heartbeats
     #[arg(long)]
     pub bystanders: bool,
-    /// Also measure the floor, a baseline of processes that only relay and fsync, and report each
+    /// Also measure a baseline of processes that only relay and fsync, and report each
     /// result relative to it
     #[arg(long)]
     pub floor: bool,
@@ -207,7 +207,7 @@ impl BenchArgs {
             }
             BenchMode::Churn => "short-lived sessions".to_owned(),
             BenchMode::Floor => {
-                return format!("floor (baseline) for {servers}: sequential requests of {size} B");
+                return format!("baseline for {servers}: sequential requests of {size} B");
             }
             BenchMode::Start => return "ensemble startup".to_owned(),
             BenchMode::Election => {

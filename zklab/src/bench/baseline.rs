@@ -24,8 +24,8 @@ const TRIAL_DURATION_MAX: Duration = Duration::from_secs(1);
 const WARM_UP_MAX: Duration = Duration::from_millis(100);
 
 /// Name of the baseline's row in reports.
-const BASELINE_ROW_NAME: &str = "floor";
-const BASELINE_NOTE: &str = "The floor is a baseline: local processes that only relay and fsync each \
+const BASELINE_ROW_NAME: &str = "baseline";
+const BASELINE_NOTE: &str = "The baseline is local processes that only relay and fsync each \
     request, with no protocol, data tree or log format. Short trials choose the fastest of several \
     I/O strategies, which is then measured for as long as a server.";
 
@@ -184,7 +184,7 @@ pub(super) fn add_single_request_baseline(
     baseline.add_to(report);
 
     let note = format!(
-        "The floor cannot run this workload, so its times are those of a single {operation}."
+        "The baseline cannot run this workload, so its times are those of a single {operation}."
     );
     report.notes.push(note);
     Ok(())

@@ -38,7 +38,7 @@ impl ServerSource {
             if args.against.is_some() || args.lab.server.is_some() || !args.servers.is_empty() {
                 return Err(
                     LabError::usage("`bench floor` does not take a server").hint(
-                        "to compare a server with the floor: zklab bench write --clients 1 \
+                        "to compare a server with the baseline: zklab bench write --clients 1 \
                         --floor",
                     ),
                 );

@@ -166,7 +166,10 @@ fn baseline_is_a_new_measurement_of_the_fastest_relay_mode_and_leaves_no_files()
     );
     let report = bench(&lab, &args);
     let (baseline, modes) = report["sides"].as_array().unwrap().split_last().unwrap();
-    assert!(baseline["name"] == "floor" && modes.len() >= 4, "{report}");
+    assert!(
+        baseline["name"] == "baseline" && modes.len() >= 4,
+        "{report}"
+    );
     let rate = |index: &usize| metric(&report, *index, 0, "rate");
     let fastest = (0..modes.len())
         .max_by(|first, second| rate(first).total_cmp(&rate(second)))

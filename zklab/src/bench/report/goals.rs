@@ -151,7 +151,7 @@ impl Goal {
             .and_then(|own| own.get(&kind.key))
             .copied();
         if let Some(times) = self.times_floor {
-            conditions.push(format!("≤ {times}× floor"));
+            conditions.push(format!("≤ {times}× baseline"));
             require(above_floor.map(|above| above.median <= times));
         }
 
@@ -181,10 +181,10 @@ pub fn table(lines: &[GoalResult], sides: [&str; 2]) -> String {
     table.push_record([
         "WORKLOAD",
         "METRIC",
-        "FLOOR",
+        "BASELINE",
         sides[0],
         sides[1],
-        "VS FLOOR",
+        "VS BASELINE",
         "BETTER BY",
     ]);
 

@@ -415,7 +415,7 @@ impl BenchReport {
             let cells = kinds.iter().map(|kind| above.get(&kind.key));
             let cells =
                 cells.map(|above| above.map_or(String::new(), MinMedianMax::format_median_ratio));
-            table.push_record(std::iter::once(format!("{} vs floor", side.name)).chain(cells));
+            table.push_record(std::iter::once(format!("{} vs baseline", side.name)).chain(cells));
         }
         render_table(table, 1..)
     }

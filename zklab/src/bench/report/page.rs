@@ -97,7 +97,7 @@ fn results_table(page: &mut Markup, report: &BenchReport) {
     let mut columns = vec!["median of the rounds (min – max)".to_owned()];
     columns.extend(report.servers_and_baseline().map(|side| side.name.clone()));
     let above = report.sides.iter().zip(&report.above_floor);
-    columns.extend(above.map(|(side, _)| format!("{} vs floor", side.name)));
+    columns.extend(above.map(|(side, _)| format!("{} vs baseline", side.name)));
     if let [a, _] = report.sides.as_slice() {
         columns.push(format!("{} is better by", a.name));
     }
