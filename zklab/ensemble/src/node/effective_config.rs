@@ -1,7 +1,7 @@
 //! The settings with which a server process started, as far as a verdict depends on them.
 
 use serde::{Deserialize, Serialize};
-use zkd_config::{Config, DigestAlgorithm, Property, jvm_flags, system_properties};
+use zkd_config::{Config, DigestAlgorithm, FourLetterWord, Property, jvm_flags, system_properties};
 
 use super::{NodeSpec, SERVER_JVMFLAGS, Settings, credentials};
 
@@ -72,6 +72,9 @@ pub struct EffectiveConfig {
     /// Whether `znode.container.maxNeverUsedIntervalMs` is set.
     #[serde(default)]
     pub reaps_unused_containers: bool,
+    /// Whether `4lw.commands.whitelist` lacks `dump`.
+    #[serde(default)]
+    pub rejects_dump: bool,
 }
 
 impl EffectiveConfig {
@@ -142,7 +145,7 @@ impl EffectiveConfig {
     /// Returns the settings of a lab that has only its tick set.
     pub fn of_default_lab(tick_ms: u64) -> Self {
         let ticks_ms = |count: u64| i32::try_from(tick_ms * count).unwrap_or(i32::MAX);
-        Self::from_config(&Config {
+        let config = Self::from_config(&Config {
             tick_time_ms: tick_ms,
             init_limit: super::config::INIT_LIMIT,
             sync_limit: super::config::SYNC_LIMIT,
@@ -150,7 +153,11 @@ impl EffectiveConfig {
             max_session_timeout_ms: ticks_ms(20),
             max_client_cnxns: 0,
             ..Config::default()
-        })
+        });
+        Self {
+            rejects_dump: false,
+            ..config
+        }
     }
 
     fn from_config(config: &Config) -> Self {
@@ -195,6 +202,7 @@ impl EffectiveConfig {
             reaper_interval_us: config.container_check_interval_ms * 1000
                 + 60_000_000 / u64::from(config.container_max_per_minute.max(1)),
             reaps_unused_containers: config.container_max_never_used_ms > 0,
+            rejects_dump: !config.four_letter_whitelist.allows(FourLetterWord::Dump),
             has_ttl_znodes: config.extended_types_enabled,
             has_sha1_digests: config.auth.digest_scheme
                 && config.auth.digest_algorithm == DigestAlgorithm::Sha1,

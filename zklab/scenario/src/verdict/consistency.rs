@@ -46,6 +46,18 @@ pub(super) fn check(run: &RunEvidence, enabled: &EnabledChecks, findings: &mut F
         };
         findings.add_check(name, result);
     }
+
+    let were_trees_equal = matches!(facts.convergence.trees, TreeComparison::Equal(_, 2..));
+    if were_trees_equal
+        && enabled.is_on(checks::DIGEST)
+        && facts.configs().any(|config| config.rejects_dump)
+    {
+        let omission = Omission::inapplicable(
+            "a server does not list its sessions",
+            "add dump to 4lw.commands.whitelist",
+        );
+        findings.add_omission(checks::DIGEST, omission.in_part());
+    }
     if !facts.setup.canary_timeouts_us.is_empty() {
         findings.add_check(CANARY_WRITES, check_canary_writes(run));
     }

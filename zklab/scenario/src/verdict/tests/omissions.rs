@@ -90,6 +90,19 @@ fn failure_is_found_or_its_check_is_named_in_any_setup() {
 }
 
 #[test]
+fn sessions_that_a_server_does_not_list_are_named_as_not_compared() {
+    for rejects_dump in [false, true] {
+        let mut run = RunBuilder::new(3, "");
+        for (index, start) in run.facts.lab.starts.iter_mut().enumerate() {
+            start.config.as_mut().unwrap().rejects_dump = rejects_dump && index == 0;
+        }
+        let record = run.verdict("");
+        assert_eq!(record.exit, 0);
+        assert_eq!(is_omitted(&record, checks::DIGEST), rejects_dump);
+    }
+}
+
+#[test]
 fn every_check_that_is_turned_off_is_named_even_in_a_failure() {
     for (key, name) in checks::keys() {
         let scenario = format!("check.{key} = false\nexpect.ops_min = 99");
