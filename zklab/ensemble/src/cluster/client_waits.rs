@@ -1,7 +1,7 @@
 //! Records the waits and the lost sessions that the network measures as events of the lab.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -15,6 +15,8 @@ use super::Ensemble;
 
 /// Interval between two checks whether all clients have returned.
 const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between two lookups of the applications' sockets.
+const APP_SOCKETS_INTERVAL: Duration = Duration::from_millis(50);
 /// Time within which a server's wait is recorded only if it is longer than the earlier ones, in
 /// microseconds. That limits the number of events while all requests are slow.
 const RECORDING_PERIOD_US: u64 = 1_000_000;
@@ -71,6 +73,9 @@ impl Ensemble {
 
         meter.enable((self.apps.iter()).map(|app| (app.place, app.request.name.as_str())));
         self.wait_meter.get_or_init(|| meter);
+        if !self.apps.is_empty() && self.net.kind().has_namespaces() {
+            tokio::spawn(inspect_app_sockets_periodically(Arc::downgrade(self)));
+        }
     }
 
     /// Records the waits that have ended and the changes of sessions since the last call.
@@ -104,6 +109,13 @@ impl Ensemble {
                 });
             }
         }
+    }
+
+    /// Returns the name of the application that has recently had this session.
+    pub(crate) fn app_of_session(&self, session: i64) -> Option<&String> {
+        let endpoint = self.wait_meter.get()?.app_of_session(session)?;
+        let app = self.apps.iter().find(|app| app.place == endpoint)?;
+        Some(&app.request.name)
     }
 
     /// Returns the longest wait that has not ended, by server and client name, on the event
@@ -160,6 +172,23 @@ impl Ensemble {
         let why = why.to_owned();
         let kind = LabEventKind::WaitsUnmeasured { why };
         self.event_log.push(now_us(), None, EventSource::Lab, kind);
+    }
+}
+
+/// Lets the meter look at the applications' sockets, for as long as the lab exists.
+async fn inspect_app_sockets_periodically(lab: Weak<Ensemble>) {
+    while let Some(lab) = lab.upgrade() {
+        let inspect = move || {
+            for app in &lab.apps {
+                if let Some(meter) = lab.wait_meter.get()
+                    && let Some(process) = app.state_snapshot().process
+                {
+                    meter.inspect_app_sockets(app.place, process.pid());
+                }
+            }
+        };
+        let _ = tokio::task::spawn_blocking(inspect).await;
+        sleep(APP_SOCKETS_INTERVAL).await;
     }
 }
 

@@ -96,23 +96,27 @@ impl Executor {
         }
     }
 
-    /// Waits until an application's current process has a session, or is queued for a lock.
+    /// Waits until an application's current process has a session, or is queued for a lock. A
+    /// session that opens and ends between two polls counts too.
     async fn await_app(&self, name: &str, lock: Option<&str>) -> Result<(), String> {
         let app = match name.strip_prefix('@') {
             Some(label) => self.records().labels.app(label),
             None => name.to_owned(),
         };
         let is_awaited = |period: &AppPresence| {
-            period.app == app
-                && period.until_us.is_none()
-                && lock.is_none_or(|lock| period.is_queued_for(lock))
+            period.until_us.is_none() && lock.is_none_or(|lock| period.is_queued_for(lock))
         };
 
         let begin_us = self.lab.timeline_now_us();
+        let mut newest_at_first_us = None;
         loop {
             let periods = self.lab.call::<Vec<AppPresence>>(Request::Presence).await;
-            let periods = periods.map_err(|failure| failure.cause)?;
-            if periods.iter().any(is_awaited) {
+            let mut periods = periods.map_err(|failure| failure.cause)?;
+            periods.retain(|period| period.app == app);
+
+            let newest_us = periods.iter().map(|period| period.from_us).max();
+            let has_new_session = newest_us > *newest_at_first_us.get_or_insert(newest_us);
+            if periods.iter().any(is_awaited) || has_new_session && lock.is_none() {
                 return Ok(());
             }
 

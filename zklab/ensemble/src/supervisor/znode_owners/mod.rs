@@ -241,6 +241,11 @@ impl LogFollower {
             let at_us = read_us.saturating_sub(age_us).max(self.complete_until_us);
             self.apply_exits(lab, at_us);
             for update in &updates {
+                // A short session has ended before any server could be asked for its client.
+                if let Update::EndSession(session) = update {
+                    self.presence
+                        .identify(*session, lab.app_of_session(session.0));
+                }
                 self.presence
                     .apply(lab.event_log.since_start(at_us), update);
                 if let Update::Create { session, .. } = update {

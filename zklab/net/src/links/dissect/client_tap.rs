@@ -82,6 +82,7 @@ impl ClientTap {
         let responses = &mut connection.responses;
         if segment.has(SYN) && responses.next_seq().is_none() {
             responses.rewind(segment.seq.wrapping_add(1));
+            connection.metered.on_established();
         }
         let is_followed = feed(responses, &segment, frame, |bytes| {
             connection.metered.on_received(bytes);
@@ -102,7 +103,8 @@ impl ClientTap {
             return;
         }
 
-        if let Some(metered) = self.meter.open_inside(from, node) {
+        let ports = [key.from_port, key.to_port];
+        if let Some(metered) = self.meter.open_inside((from, ports), node) {
             let connection = ClientConnection {
                 metered,
                 first_seq,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::client::{Client, WaitStart};
 use super::log::{ClientLog, ClientReports};
-use super::owner::OwnerId;
+use super::owner::{Owner, OwnerId};
 use super::recent::RecentSessions;
 
 /// Shortest time for which a client is expected while nothing keeps it away, in microseconds.
@@ -128,9 +128,8 @@ impl AbsentClients {
 
     /// Removes the owner's client that a new session continues: the one that has waited longest.
     /// Clients that need a new session come before those that can still resume theirs.
-    pub(super) fn take_by_owner(&mut self, owner: OwnerId, now_us: u64) -> Option<WaitingClient> {
-        let is_own =
-            |other: &WaitingClient| !other.is_replaced && other.client.owner.id == Some(owner);
+    pub(super) fn take_by_owner(&mut self, owner: &Owner, now_us: u64) -> Option<WaitingClient> {
+        let is_own = |other: &WaitingClient| !other.is_replaced && other.client.owner.may_be(owner);
         let own = (self.waiting.iter()).filter(|(_, other)| is_own(other));
         let (&key, _) = own.min_by_key(|(_, waiting)| {
             let client = &waiting.client;
@@ -145,14 +144,15 @@ impl AbsentClients {
 
     /// Returns the owners of the waiting clients.
     pub(super) fn owners(&self) -> BTreeSet<OwnerId> {
-        let owners = self.waiting.values().map(|waiting| waiting.client.owner.id);
-        owners.flatten().collect()
+        let owners = self.waiting.values().map(|waiting| &waiting.client.owner);
+        owners.flat_map(Owner::ids).collect()
     }
 
     /// Ends the waits of an owner's clients. If the time of its exit is unknown, they end when the
     /// owner was last seen.
     pub(super) fn on_exit(&mut self, owner: OwnerId, exit_us: Option<u64>, log: &mut ClientLog) {
-        let is_own = |_: &_, waiting: &mut WaitingClient| waiting.client.owner.id == Some(owner);
+        let is_own =
+            |_: &_, waiting: &mut WaitingClient| waiting.client.owner.ids().any(|id| id == owner);
         for (_, waiting) in Vec::from_iter(self.waiting.extract_if(.., is_own)) {
             let to_us = exit_us.unwrap_or(waiting.seen_running_us.max(waiting.last_attempt_us));
             if waiting.is_replaced {

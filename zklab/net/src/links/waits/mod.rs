@@ -7,6 +7,7 @@
 
 mod absent;
 mod client;
+mod connection;
 mod framing;
 mod log;
 mod owner;
@@ -15,7 +16,7 @@ mod recent;
 mod tests;
 mod tracker;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -25,6 +26,7 @@ use tokio::net::TcpStream;
 use tokio::task::{JoinHandle, spawn_blocking};
 use zklab_base::clock::now_us;
 use zklab_base::id::NodeId;
+use zklab_base::tcp_table::socket_inodes;
 
 pub use self::log::ClientReports;
 pub use self::owner::client_name_of_app;
@@ -32,6 +34,7 @@ use self::owner::{Owner, OwnerId};
 pub use self::tracker::HiddenWaits;
 pub(crate) use self::tracker::PROBE_PASSWORD;
 use self::tracker::{ConnectionId, WaitTracker};
+use super::open_sockets;
 
 /// Longest time for which a handshake is held back while its owner is searched for.
 const OWNER_TIMEOUT: Duration = Duration::from_millis(100);
@@ -66,13 +69,52 @@ impl WaitMeter {
     }
 
     /// Starts to measure a connection from an endpoint inside the lab, if the meter is enabled.
+    /// `ports` has its local and its remote port.
     pub(super) fn open_inside(
         self: &Arc<Self>,
-        endpoint: usize,
+        (endpoint, ports): (usize, [u16; 2]),
         node: NodeId,
     ) -> Option<MeteredConnection> {
-        let app = self.apps.get()?.get(&endpoint).cloned();
-        Some(self.open(Some(app.unwrap_or_else(Owner::unknown)), None, node))
+        let Some(app) = self.apps.get()?.get(&endpoint).cloned() else {
+            let id = self.tracker().open(Some(Owner::unknown()), node, now_us());
+            return Some(self.metered(id, None));
+        };
+
+        // The next run of a script must not continue the client of the last one.
+        let exited = self.exited_owners();
+        let mut tracker = self.tracker();
+        tracker.on_owners_exited(&exited);
+        let id = tracker.open_from_app(app, (endpoint, ports), node, now_us());
+        Some(self.metered(id, None))
+    }
+
+    /// Looks up the sockets of the application on `endpoint`, in the network namespace of its
+    /// process `pid`. Call it regularly, on a thread that may block.
+    pub fn inspect_app_sockets(&self, endpoint: usize, pid: u32) {
+        let began_us = now_us();
+        let queries = self.tracker().socket_queries(endpoint, began_us);
+        if queries.is_empty() {
+            return;
+        }
+
+        let open = socket_inodes(pid)
+            .into_iter()
+            .filter(|(_, inode)| inode != "0");
+        let by_ports = HashMap::<_, _>::from_iter(
+            open.map(|(ends, inode)| (ends.map(|end| end.port()), inode)),
+        );
+        for query in queries {
+            match by_ports.get(&query.ports) {
+                None => self.tracker().on_socket_gone(query.id, began_us),
+                Some(inode) if query.needs_process => {
+                    let holder = open_sockets::holder_of(inode);
+                    let process =
+                        holder.map(|holder| OwnerId::Process(holder.pid, holder.start_ticks));
+                    self.tracker().set_app_process(query.id, process, began_us);
+                }
+                Some(_) => {}
+            }
+        }
     }
 
     /// Starts to measure a connection that was accepted on the host, if the meter is enabled.
@@ -83,17 +125,13 @@ impl WaitMeter {
     ) -> Option<MeteredConnection> {
         self.apps.get()?;
         let ends = [accepted.peer_addr().ok()?, accepted.local_addr().ok()?];
-        Some(self.open(None, Some(ends), node))
+        let id = self.tracker().open(None, node, now_us());
+        Some(self.metered(id, Some(ends)))
     }
 
-    fn open(
-        self: &Arc<Self>,
-        owner: Option<Owner>,
-        ends: Option<SocketEnds>,
-        node: NodeId,
-    ) -> MeteredConnection {
+    fn metered(self: &Arc<Self>, id: ConnectionId, ends: Option<SocketEnds>) -> MeteredConnection {
         MeteredConnection {
-            id: self.tracker().open(owner, node, now_us()),
+            id,
             meter: Arc::clone(self),
             ends,
             has_sent: AtomicBool::new(false),
@@ -110,12 +148,17 @@ impl WaitMeter {
     /// be recent. `is_disturbed` is true while a fault is active or the quorum is missing.
     pub fn take_reports(&self, is_disturbed: bool) -> ClientReports {
         let checked_us = now_us();
-        let owners = self.tracker().absent_owners();
-        let exited = Vec::from_iter(owners.into_iter().filter(|owner| self.has_exited(*owner)));
+        let exited = self.exited_owners();
 
         let mut tracker = self.tracker();
         tracker.review(checked_us, &exited, is_disturbed);
         tracker.take_reports()
+    }
+
+    /// Returns the owners of waiting clients that have exited.
+    fn exited_owners(&self) -> Vec<OwnerId> {
+        let owners = self.tracker().absent_owners();
+        Vec::from_iter(owners.into_iter().filter(|owner| self.has_exited(*owner)))
     }
 
     fn has_exited(&self, owner: OwnerId) -> bool {
@@ -146,6 +189,11 @@ impl WaitMeter {
     /// Ends the waits of the application on an endpoint, because it has exited.
     pub fn on_clients_exited(&self, endpoint: usize) {
         self.tracker().on_app_exited(endpoint, now_us());
+    }
+
+    /// Returns the endpoint of the application that has recently had this session.
+    pub fn app_of_session(&self, session: i64) -> Option<usize> {
+        self.tracker().app_sessions.get(session).copied()
     }
 
     /// Returns why the waits of some clients so far are unknown.
@@ -209,6 +257,11 @@ impl MeteredConnection {
                 .tracker()
                 .set_owner(id, owner.ok().flatten(), now_us());
         })))
+    }
+
+    /// Records that the response to an application's SYN has reached it.
+    pub(super) fn on_established(&self) {
+        self.meter.tracker().on_established(self.id);
     }
 
     /// Records bytes that the client has received.

@@ -22,6 +22,9 @@ pub(super) enum OwnerId {
 pub(super) struct Owner {
     /// `None` if the owner is unknown.
     pub(super) id: Option<OwnerId>,
+    /// The process of an application that holds the client's socket, once it has been found. Its
+    /// exit ends the client too.
+    pub(super) app_process: Option<OwnerId>,
     pub(super) name: Arc<str>,
 }
 
@@ -30,6 +33,7 @@ impl Owner {
     pub(super) fn unknown() -> Self {
         Self {
             id: None,
+            app_process: None,
             name: "unknown program".into(),
         }
     }
@@ -38,8 +42,20 @@ impl Owner {
     pub(super) fn of_user(id: OwnerId, name: &str) -> Self {
         Self {
             id: Some(id),
+            app_process: None,
             name: client_name_of_app(name).into(),
         }
+    }
+
+    /// Returns the application and the process whose exits end the client.
+    pub(super) fn ids(&self) -> impl Iterator<Item = OwnerId> {
+        self.id.into_iter().chain(self.app_process)
+    }
+
+    /// Returns false if a connection of `other` cannot belong to a client of this owner.
+    pub(super) fn may_be(&self, other: &Self) -> bool {
+        let processes = self.app_process.zip(other.app_process);
+        self.id.is_some() && self.id == other.id && processes.is_none_or(|(own, its)| own == its)
     }
 
     /// Searches the host for the process that holds the socket with these local and remote
@@ -56,6 +72,7 @@ impl Owner {
         }
         Some(Self {
             id: Some(id),
+            app_process: None,
             name: WORKLOAD_CLIENT.into(),
         })
     }

@@ -31,8 +31,12 @@ impl<V> RecentSessions<V> {
         self.newer.insert(session, value);
     }
 
+    pub(super) fn get(&self, session: i64) -> Option<&V> {
+        (self.newer.get(&session)).or_else(|| self.older.get(&session))
+    }
+
     pub(super) fn contains(&self, session: i64) -> bool {
-        self.newer.contains_key(&session) || self.older.contains_key(&session)
+        self.get(session).is_some()
     }
 
     pub(super) fn remove(&mut self, session: i64) -> Option<V> {

@@ -521,6 +521,102 @@ fn wait_ends_when_its_own_application_exits() {
     }
 }
 
+/// Connections of the application on endpoint 20. Times are in milliseconds.
+impl WaitTracker {
+    fn send_syn(&mut self, node: u8, ms: u64) -> ConnectionId {
+        let owner = Owner::of_user(OwnerId::App(20), "web");
+        self.open_from_app(owner, (20, [9, 2181]), NodeId(node), ms * 1000)
+    }
+
+    /// Finds that [`PROCESS`] holds the sockets `open`, and that all others are gone.
+    fn inspect(&mut self, open: &[ConnectionId], ms: u64) {
+        for query in self.socket_queries(20, ms * 1000) {
+            if open.contains(&query.id) {
+                self.set_app_process(query.id, Some(PROCESS), ms * 1000);
+            } else {
+                self.on_socket_gone(query.id, ms * 1000);
+            }
+        }
+    }
+
+    fn open_app_session(&mut self, session: i64, ms: u64) -> ConnectionId {
+        let id = self.send_syn(2, ms);
+        self.on_established(id);
+        self.on_sent(id, &handshake(0, &[0; 16]), ms * 1000);
+        self.grant(id, session, ms);
+        id
+    }
+}
+
+#[test]
+fn new_session_waits_from_the_first_unanswered_syn() {
+    for is_end_seen_first in [true, false] {
+        let mut tracker = WaitTracker::default();
+        let first = tracker.send_syn(1, 100);
+        tracker.inspect(&[first], 200);
+        let second = tracker.send_syn(3, 2000);
+        tracker.inspect(&[second], 2100);
+        assert_eq!(tracker.open_waits(3000)[0], (1, 100, 3000, false));
+
+        if is_end_seen_first {
+            tracker.inspect(&[], 4990);
+        }
+        let served = tracker.open_app_session(9, 5000);
+        tracker.inspect(&[served], 5040);
+        assert_eq!(tracker.ended(), [(1, 100, 5000, false)]);
+        assert_eq!(tracker.open_waits(9000), []);
+    }
+}
+
+#[test]
+fn syn_of_another_client_waits_on_after_a_session_is_granted() {
+    let mut tracker = WaitTracker::default();
+    let other = tracker.send_syn(1, 100);
+    tracker.inspect(&[other], 200);
+    let served = tracker.open_app_session(9, 1000);
+    tracker.inspect(&[other, served], 1040);
+    assert_eq!(tracker.open_waits(3000), [(1, 100, 3000, false)]);
+}
+
+#[test]
+fn syn_counts_once_it_is_notable_unless_the_application_sends_four_letter_words() {
+    let notable_ms = NOTABLE_WAIT_US / 1000;
+    for (sends_words, seen_ms, count) in [
+        (false, notable_ms, 1),
+        (false, notable_ms - 1, 0),
+        (true, notable_ms, 0),
+    ] {
+        let mut tracker = WaitTracker::default();
+        if sends_words {
+            let check = tracker.send_syn(1, 0);
+            tracker.on_sent(check, b"ruok", 0);
+        }
+
+        let id = tracker.send_syn(1, 0);
+        tracker.inspect(&[id], seen_ms);
+        tracker.inspect(&[], 2000);
+        tracker.review(2_000_000, &[PROCESS], true);
+        assert_eq!(tracker.ended().len(), count);
+        assert_eq!(tracker.open_waits(9000), []);
+    }
+}
+
+#[test]
+fn exit_of_a_script_ends_its_client_although_its_application_runs() {
+    let mut tracker = WaitTracker::default();
+    let id = tracker.open_app_session(9, 0);
+    tracker.on_sent(id, &request(1, SET_DATA, 0), 0);
+    tracker.inspect(&[id], 100);
+    tracker.on_client_closed(id, 500_000);
+    assert!(tracker.absent_owners().contains(&PROCESS));
+
+    tracker.on_owners_exited(&[PROCESS]);
+    tracker.open_app_session(10, 9000);
+    let reports = tracker.take_reports();
+    assert_eq!(rows(&reports), [(2, 0, 500, false)]);
+    assert!(session_changes(&reports).is_empty());
+}
+
 #[test]
 fn client_is_expected_for_its_timeout_and_10_s_without_a_disturbance() {
     for (timeout_ms, expected_us) in [(9_999, EXPECTED_MIN_US), (10_001, 10_001_000)] {

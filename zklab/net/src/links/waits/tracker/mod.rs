@@ -7,6 +7,8 @@
 //! A connection has its client from a successful handshake on. Between connections, the client is
 //! one of the [`AbsentClients`].
 
+mod app_sockets;
+
 use std::collections::{BTreeSet, VecDeque};
 
 use hashbrown::HashMap;
@@ -17,6 +19,7 @@ use zklab_base::id::NodeId;
 
 use super::absent::{AbsentClients, WaitingClient, expected_for_us};
 use super::client::{Client, RequestKind, WaitStart};
+use super::connection::{Connection, Handshake, PendingRequest, Phase};
 use super::framing::{Boundary, Framing, MessageHead};
 use super::log::{ClientLog, ClientReports};
 use super::owner::{Owner, OwnerId};
@@ -51,73 +54,6 @@ pub enum HiddenWaits {
     MissedBytes,
 }
 
-/// The fields of a `ConnectRequest` that identify its client.
-#[derive(Clone, Copy, Debug)]
-struct Handshake {
-    session: i64,
-    timeout_us: u64,
-    is_probe: bool,
-}
-
-#[derive(Debug)]
-enum Phase {
-    /// The client has sent nothing.
-    Opened,
-    /// The client has sent a part of its handshake.
-    Greeting,
-    /// The server has not answered the handshake.
-    Handshake(Handshake),
-    Serving(Client),
-}
-
-/// A request without a response.
-#[derive(Clone, Copy, Debug)]
-struct PendingRequest {
-    xid: i32,
-    kind: RequestKind,
-    at_us: u64,
-}
-
-#[derive(Debug)]
-struct Connection {
-    opened: WaitStart,
-    phase: Phase,
-    /// The owner of the client's socket, if it has been searched for and the socket still existed.
-    owner: Option<Owner>,
-    is_searching_owner: bool,
-    has_server_closed: bool,
-    /// Whether the client has asked to close its session.
-    is_closing: bool,
-    requests: Framing,
-    responses: Framing,
-    /// Oldest first.
-    pending: VecDeque<PendingRequest>,
-}
-
-impl Connection {
-    /// Returns the start of the wait for the oldest request without a response.
-    fn oldest_request(&self) -> Option<WaitStart> {
-        let at_us = self.pending.front()?.at_us;
-        Some(WaitStart {
-            at_us,
-            kind: self.pending.iter().map(|request| request.kind).max()?,
-            ..self.opened
-        })
-    }
-
-    /// Returns the client that waits on this connection, and the start of its wait.
-    fn open_wait(&self) -> Option<(Client, WaitStart)> {
-        match (&self.phase, &self.owner) {
-            (Phase::Serving(client), _) => Some((client.clone(), self.oldest_request()?)),
-            (Phase::Handshake(handshake), Some(owner)) if !handshake.is_probe => Some((
-                Client::new(owner.clone(), handshake.timeout_us),
-                self.opened,
-            )),
-            _ => None,
-        }
-    }
-}
-
 /// The clients of a lab and their waits. All times are on the monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct WaitTracker {
@@ -128,6 +64,10 @@ pub(super) struct WaitTracker {
     absent: AbsentClients,
     /// The sessions that were granted to probes.
     probes: RecentSessions<()>,
+    /// The endpoints of the applications that have sent the servers anything but a handshake.
+    apps_with_other_protocols: BTreeSet<usize>,
+    /// The endpoint of the application to which each session was granted.
+    pub(super) app_sessions: RecentSessions<usize>,
     log: ClientLog,
     pub(super) hidden: BTreeSet<HiddenWaits>,
 }
@@ -146,6 +86,7 @@ impl WaitTracker {
             phase: Phase::Opened,
             owner,
             is_searching_owner: false,
+            app_socket: None,
             has_server_closed: false,
             is_closing: false,
             requests: Framing::default(),
@@ -163,8 +104,10 @@ impl WaitTracker {
             return false;
         };
         match (&connection.phase, bytes.first()) {
-            (Phase::Opened, Some(0)) => connection.phase = Phase::Greeting,
-            (Phase::Opened, Some(&first)) => {
+            (Phase::Connecting | Phase::Opened, Some(0)) => connection.phase = Phase::Greeting,
+            (Phase::Connecting | Phase::Opened, Some(&first)) => {
+                let endpoint = connection.app_socket.map(|socket| socket.endpoint);
+                self.apps_with_other_protocols.extend(endpoint);
                 (self.hidden).extend((first == TLS_HANDSHAKE).then_some(HiddenWaits::Tls));
                 self.forget(id);
                 return false;
@@ -276,6 +219,7 @@ impl WaitTracker {
             }
         }
 
+        self.join_earlier_attempts(&mut connection, at_us);
         let mut waiting = self.take_client(&connection, handshake, at_us);
         if granted == 0 {
             if waiting.client.session == handshake.session {
@@ -291,12 +235,16 @@ impl WaitTracker {
 
         let mut client = waiting.client;
         self.log.record_grant(granted, at_us);
+        if let Some(socket) = connection.app_socket {
+            self.app_sessions.insert(granted, socket.endpoint);
+        }
         if !connection.is_searching_owner {
             self.log.record_name(&client.owner.name, at_us);
         }
         self.log.reports.add_wait(&client, waiting.start, at_us);
 
         client.on_reconnected(waiting.start, at_us);
+        client.owner.app_process = (connection.owner.as_ref()).and_then(|owner| owner.app_process);
         client.session = granted;
         client.timeout_us = timeout_at(head, GRANTED_TIMEOUT_OFFSET);
         connection.phase = Phase::Serving(client);
@@ -327,15 +275,14 @@ impl WaitTracker {
         let known = (self
             .absent
             .take_by_session(handshake.session, connection.opened))
-        .or_else(|| self.absent.take_by_owner(owner.id?, at_us));
+        .or_else(|| self.absent.take_by_owner(&owner, at_us));
         let mut waiting = known.unwrap_or_else(|| {
             let client = Client::new(owner, handshake.timeout_us);
             WaitingClient::new(client, connection.opened, at_us)
         });
 
         // The client is still there, so the new session has continued another one of its owner.
-        if let Some(owner) = waiting.client.owner.id.filter(|_| was_replaced)
-            && let Some(other) = self.absent.take_by_owner(owner, at_us)
+        if was_replaced && let Some(other) = self.absent.take_by_owner(&waiting.client.owner, at_us)
         {
             self.record_replacement(&other, at_us);
         }
@@ -387,7 +334,10 @@ impl WaitTracker {
         });
 
         match connection.phase {
-            Phase::Opened | Phase::Greeting => {}
+            Phase::Connecting if connection.is_unanswered_attempt() => {
+                self.on_handshake_failed(&connection, Handshake::default(), at_us);
+            }
+            Phase::Connecting | Phase::Opened | Phase::Greeting => {}
             Phase::Handshake(handshake) => self.on_handshake_failed(&connection, handshake, at_us),
             Phase::Serving(client) => {
                 let waiting = WaitingClient::new(client, start, at_us);
@@ -460,10 +410,15 @@ impl WaitTracker {
     /// Ends the waits of the clients whose owners have `exited`, and of those that are no longer
     /// expected. `is_disturbed` is true while a fault is active or the quorum is missing.
     pub(super) fn review(&mut self, now_us: u64, exited: &[OwnerId], is_disturbed: bool) {
+        self.on_owners_exited(exited);
+        self.absent.review(now_us, is_disturbed, &mut self.log);
+    }
+
+    /// Ends the waits of these owners' clients.
+    pub(super) fn on_owners_exited(&mut self, exited: &[OwnerId]) {
         for owner in exited {
             self.absent.on_exit(*owner, None, &mut self.log);
         }
-        self.absent.review(now_us, is_disturbed, &mut self.log);
     }
 
     /// Returns the longest time for which a client is expected, if any has no connection or still
