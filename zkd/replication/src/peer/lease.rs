@@ -98,6 +98,7 @@ impl PeerCore {
     /// are repeated.
     pub(super) fn restart_leases(&mut self) {
         self.server.leases().set_enforced(true);
+        self.server.leases().set_behind_quorum(false);
         self.leases.is_end_unsupported = false;
         for renewal in self.leases.in_flight.drain(..) {
             for cell in &renewal.cells {

@@ -86,6 +86,8 @@ pub(crate) struct Heartbeat {
     /// Whether the learner's tree matches the leader's digests, if that is known. In the echo:
     /// whether a quorum's trees have.
     pub(crate) matches_digest: Option<bool>,
+    /// Set by the leader: the learner is lagging, and a quorum commits without it.
+    pub(crate) is_behind_quorum: bool,
 }
 
 impl Heartbeat {
@@ -100,6 +102,7 @@ impl Heartbeat {
         out.long(self.quorum_silence_ms.cast_signed());
         out.bool(self.matches_digest.is_some());
         out.bool(self.matches_digest == Some(true));
+        out.bool(self.is_behind_quorum);
         let sent_at = Zxid(self.sent_at.0.cast_signed());
         QuorumPacket::with_payload(packet::HEARTBEAT, sent_at, data)
     }
@@ -117,9 +120,10 @@ impl Heartbeat {
             // An older zkd omits the remaining fields.
             quorum_silence_ms: reader.long("quorum silence").map_or(0, i64::cast_unsigned),
             matches_digest: match reader.bool("digest flag") {
-                Ok(true) => Some(reader.bool("digest result")?),
-                _ => None,
+                Ok(is_known) => Some(reader.bool("digest result")?).filter(|_| is_known),
+                Err(_) => None,
             },
+            is_behind_quorum: reader.bool("heartbeat flag").unwrap_or(false),
         })
     }
 }
@@ -137,6 +141,12 @@ impl LearnerLink {
         proposed_at
             .or(pinged_at)
             .is_some_and(|since| now - since >= LAG_WARNING_MS)
+    }
+
+    /// Returns true if the learner lags although the others do not, unlike while all disks stall.
+    pub(super) fn is_behind_quorum(&self, now: Instant, committed: Zxid) -> bool {
+        let unacked = self.oldest_unacked_proposal;
+        self.is_lagging(now) && unacked.is_none_or(|(zxid, _)| zxid <= committed)
     }
 }
 
@@ -266,8 +276,10 @@ impl Leader {
     /// Sends `heartbeat` back on the link `id`, with the leader's current state.
     fn echo(&mut self, id: LinkId, mut heartbeat: Heartbeat) {
         let now = self.now;
+        let committed = self.last_committed();
         if let Some((_, link)) = self.owner_of(id) {
             heartbeat.is_lagging = link.is_lagging(now);
+            heartbeat.is_behind_quorum = link.is_behind_quorum(now, committed);
         }
         heartbeat.grace = self.common_grace();
         heartbeat.quorum_silence_ms = self.quorum_silence_ms(now);

@@ -1,8 +1,8 @@
 //! Answers a learner's heartbeats while the leader's event loop is in one long step.
 //!
 //! The driver divides its work into turns, but one transaction is applied at once: a multi can fire
-//! millions of watches. The learners would take that silence for a failure, and elect another leader,
-//! which has the same work to do. A thread therefore repeats the link's last echo.
+//! millions of watches. The learners would take that silence for a failure, and elect another
+//! leader. A thread therefore repeats the link's last echo.
 //!
 //! Invariants:
 //! - An echo is repeated only for a heartbeat that has arrived, and while the process computes. A
@@ -128,6 +128,7 @@ fn is_computing(cpu_time: Duration, elapsed: Duration) -> bool {
     cpu_time >= elapsed / CPU_SHARE_DIVISOR
 }
 
+/// Counts all threads, because the event loop may wait for a client thread's long read of the tree.
 fn process_cpu_time() -> Duration {
     let time = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID);
     time.expect("Linux always has this clock").into()

@@ -24,8 +24,9 @@ use super::TouchCell;
 /// another client sees the expiry.
 const LEASE_MARGIN_DIVISOR: u64 = 8;
 
-/// Clients ping three times per session timeout.
-const PINGS_PER_TIMEOUT: u64 = 3;
+/// A server is in contact with its leader if the last confirmation is younger than this part of the
+/// session timeout. Renewals are twice as frequent, and no client pings that soon after a request.
+const CONTACT_DIVISOR: u64 = 5;
 
 /// The part of the lease state that all connections of a server share.
 #[derive(Debug, Default)]
@@ -41,6 +42,8 @@ pub struct Leases {
     common_lease_start: AtomicU64,
     /// When the latest confirmed renewal was sent. Every earlier touch has reached the leader.
     last_confirmed_renewal_sent: AtomicU64,
+    /// Whether the leader reports that this server lags, and that a quorum commits without it.
+    is_behind_quorum: AtomicBool,
 }
 
 impl Leases {
@@ -91,16 +94,26 @@ impl Leases {
         Instant(as_leader.max(self.last_confirmed_renewal_sent.load(Ordering::Acquire)))
     }
 
-    /// Returns true if the connection has a lease, and a quorum has confirmed this server's leader
-    /// within the client's ping interval. The lease of a server that is cut off stays valid for
-    /// longer, but ends too late for some clients to resume their sessions elsewhere.
-    pub(crate) fn is_being_renewed(&self, cell: &TouchCell, now: Instant) -> bool {
-        let is_valid = self.close_deadline(cell).is_some_and(|end| now < end);
-        let interval_ms = u64::from(cell.timeout_ms().unsigned_abs()) / PINGS_PER_TIMEOUT;
-        let confirmed_at = self
-            .leader_confirmed_at()
-            .max(cell.lease_start().unwrap_or_default());
-        is_valid && !self.is_unlimited && now.ms_since(confirmed_at) < interval_ms
+    /// Records whether the leader reports that a quorum commits without this server.
+    pub fn set_behind_quorum(&self, is_behind: bool) {
+        self.is_behind_quorum.store(is_behind, Ordering::Release);
+    }
+
+    /// Returns true if a client whose request has waited since `sent` is best served by staying: it
+    /// has a lease, and this server is neither cut off from its leader nor behind the others.
+    ///
+    /// The lease of a server that is cut off stays valid for a while, but ends too late for some
+    /// clients to resume their sessions elsewhere.
+    pub(crate) fn should_keep_client(&self, cell: &TouchCell, sent: Instant, now: Instant) -> bool {
+        let has_lease =
+            !self.is_unlimited && self.close_deadline(cell).is_some_and(|end| now < end);
+
+        let lease_start = cell.lease_start().unwrap_or_default();
+        let confirmed_at = self.leader_confirmed_at().max(lease_start);
+        let contact_ms = u64::from(cell.timeout_ms().unsigned_abs()) / CONTACT_DIVISOR;
+        let has_contact = confirmed_at > sent || now.ms_since(confirmed_at) < contact_ms;
+
+        has_lease && has_contact && !self.is_behind_quorum.load(Ordering::Acquire)
     }
 
     /// Returns when the connection must be closed, or `None` if it needs no lease.

@@ -109,9 +109,15 @@ impl LearnerRole {
         match packet.kind {
             packet::HEARTBEAT => {
                 let echo = Heartbeat::decode(packet)?;
-                let sample_ms = core.now.instant - echo.sent_at;
-                let rise_ms = heartbeat.echo_age_ms.min(HEARTBEAT_INTERVAL_MS);
-                heartbeat.round_trip_ms = sample_ms.min(heartbeat.round_trip_ms + rise_ms);
+                // A busy leader repeats its last echo, whose age is no round trip.
+                if heartbeat
+                    .echo
+                    .is_none_or(|last| last.sent_at != echo.sent_at)
+                {
+                    let sample_ms = core.now.instant - echo.sent_at;
+                    let rise_ms = heartbeat.echo_age_ms.min(HEARTBEAT_INTERVAL_MS);
+                    heartbeat.round_trip_ms = sample_ms.min(heartbeat.round_trip_ms + rise_ms);
+                }
                 heartbeat.echo_age_ms = 0;
 
                 heartbeat.silence.shorten_to(echo.quorum_silence_ms);
@@ -134,6 +140,9 @@ impl LearnerRole {
                 }
 
                 core.server.leases().set_grace_ms(echo.grace.ms().into());
+                core.server
+                    .leases()
+                    .set_behind_quorum(echo.is_behind_quorum);
                 if echo.matches_digest == Some(true) {
                     core.server.set_apache_data(false);
                 }
@@ -180,6 +189,7 @@ impl LearnerRole {
             is_disk_stalled: core.has_problem(Problem::DiskStalled),
             is_lagging: false,
             is_unreachable: false,
+            is_behind_quorum: false,
             quorum_silence_ms: 0,
             matches_digest: core.server.matches_digests_of(self.zab.epoch()),
         };

@@ -266,6 +266,7 @@ fn leases_get_the_grace_only_while_every_voter_is_known_to_grant_it() {
                 is_disk_stalled: false,
                 is_lagging: false,
                 is_unreachable: false,
+                is_behind_quorum: false,
                 quorum_silence_ms: 0,
                 matches_digest: None,
             };

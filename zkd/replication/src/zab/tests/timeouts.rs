@@ -267,6 +267,28 @@ fn a_follower_lags_once_a_proposal_stays_unacknowledged() {
 }
 
 #[test]
+fn a_lagging_follower_is_behind_the_quorum_only_if_that_commits_without_it() {
+    for is_committed in [false, true] {
+        let mut leader = serving_leader();
+        leader.propose(txn(z(2, 1)));
+        let batch = leader.ready().batch_id.unwrap();
+        leader.step(leader.now, LeaderInput::Wrote(batch));
+        if is_committed {
+            let _ = send_to_leader(&mut leader, 2, ack(z(2, 1)));
+        }
+
+        for (ticks, expected) in [(0, false), (4, is_committed)] {
+            assert_eq!(first_closed(&mut leader, &[2, 3], ticks), None);
+            let link = &leader.links[&LinkId(3)];
+            assert_eq!(
+                link.is_behind_quorum(leader.now, leader.last_committed()),
+                expected
+            );
+        }
+    }
+}
+
+#[test]
 fn a_follower_less_than_sync_limit_behind_the_quorum_stays_connected() {
     let mut leader = serving_leader();
     for counter in 1..=4 {

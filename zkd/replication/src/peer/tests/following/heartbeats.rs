@@ -32,6 +32,7 @@ impl Follower {
             is_disk_stalled: false,
             is_lagging: false,
             is_unreachable: false,
+            is_behind_quorum: false,
             quorum_silence_ms: 0,
             matches_digest: None,
         };
@@ -59,6 +60,18 @@ fn leader_is_suspected_after_its_timeout_and_several_round_trips() {
         let ms = follower.wait_for(|done| done.notifications.iter().any(|(to, _)| to.0 == 3));
         assert!(extra_ms.contains(&(ms - LEADER_TIMEOUT_MS)), "{ms}");
     }
+}
+
+#[test]
+fn repeated_echoes_postpone_a_suspicion_without_raising_the_limit() {
+    let (mut follower, _) = Follower::dialing();
+    follower.establish_heartbeats(GRACE_MS);
+    for age_ms in (1..=10).map(|count| count * 300) {
+        follower.wait(300);
+        follower.echo(age_ms, GRACE_MS);
+    }
+    let ms = follower.wait_for(|done| done.notifications.iter().any(|(to, _)| to.0 == 3));
+    assert!((0..200).contains(&(ms - LEADER_TIMEOUT_MS)), "{ms}");
 }
 
 #[test]

@@ -30,7 +30,7 @@ impl ConnectionState {
             _ => return false,
         };
         let timeout_ms = u64::from(self.session.timeout_ms.unsigned_abs());
-        now.ms_since(oldest_at) < timeout_ms && leases.is_being_renewed(touch, now)
+        now.ms_since(oldest_at) < timeout_ms && leases.should_keep_client(touch, oldest_at, now)
     }
 
     /// Encodes a ping response ahead of the pending requests.

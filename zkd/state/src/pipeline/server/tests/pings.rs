@@ -26,12 +26,13 @@ fn ping_at(s: &mut TestServer, client: &Client, at_ms: u64) -> Vec<Vec<u8>> {
 
 #[test]
 fn ping_overtakes_a_write_while_the_lease_is_being_renewed() {
-    let interval_ms = TIMEOUT_MS / 3;
+    // The write is sent at 0 ms.
+    let contact_ms = TIMEOUT_MS / 5;
     for (renewed_ms, ping_ms, is_early) in [
         (0, 0, true),
-        (0, interval_ms - 1, true),
-        (0, interval_ms, false),
-        (1, interval_ms, true),
+        (0, contact_ms - 1, true),
+        (0, contact_ms, false),
+        (1, 3 * contact_ms, true),
         (6000, TIMEOUT_MS - 1, true),
         (6000, TIMEOUT_MS, false),
     ] {
@@ -52,6 +53,13 @@ fn ping_waits_on_a_connection_without_a_lease() {
     assert!(ping_at(&mut s, &client, 0).is_empty());
 
     let (mut s, client) = with_pending_write(|options| options.modes.session_leases = false);
+    assert!(ping_at(&mut s, &client, 0).is_empty());
+}
+
+#[test]
+fn ping_waits_on_a_server_that_is_behind_the_quorum() {
+    let (mut s, client) = with_pending_write(|_| ());
+    s.server.leases().set_behind_quorum(true);
     assert!(ping_at(&mut s, &client, 0).is_empty());
 }
 
