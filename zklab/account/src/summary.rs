@@ -43,6 +43,20 @@ impl Account {
         parts.join("; ")
     }
 
+    /// Describes the elections that were seen to keep all committed writes, if there are any. The
+    /// summary names those that have lost history.
+    pub fn describe_kept_history(&self) -> Option<String> {
+        let elections = self.elections();
+        let kept = elections.iter().filter(|election| election.has_all_commits);
+        match (kept.count(), elections.len()) {
+            (0, _) => None,
+            (kept, all) if kept == all => Some("no election lost a committed write".to_owned()),
+            (kept, all) => Some(format!(
+                "{kept} of {all} elections were seen to lose no committed write"
+            )),
+        }
+    }
+
     /// Describes the waits and the lost sessions, such as `clients waited up to 925 ms; no session lost`.
     pub fn describe_clients(&self) -> String {
         if !self.has_measured_clients() {

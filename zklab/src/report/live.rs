@@ -30,7 +30,7 @@ pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, Lab
             failure.hint(format!("{hint}; for finished runs, use `zklab report DIR`"))
         })?;
 
-    let account = context.request_supervisor(&Request::Account { since_us: 0 })?;
+    let account: Account = context.request_supervisor(&Request::Account { since_us: 0 })?;
     let mut events = events::fetch(context, &Request::LastEvents { count: events_max })?;
     let first = events.first().filter(|first| first.seq > 1);
     let missed_us = worst_row_us(&account).filter(|us| first.is_some_and(|first| *us < first.t_us));
@@ -70,7 +70,7 @@ pub(super) fn collect(context: &Context, events_max: u64) -> Result<RunData, Lab
             lab_start_unix_ms: to_unix_ms(info.start_us),
             nodes: status.voters as u8,
             observers: status.nodes.len().saturating_sub(status.voters) as u8,
-            message: describe_state(&status),
+            message: describe_state(&status, &account),
             account: Some(account),
             server: status.server,
             net: status.net,
@@ -102,7 +102,7 @@ fn last_workload(info: &LabInfo) -> Option<LoadSeries> {
 
 /// Describes the leader and the servers' data, such as `n5 leads with 5 of 5 voters; same data on 5
 /// servers at 0x30000077a`.
-fn describe_state(status: &Status) -> String {
+fn describe_state(status: &Status, account: &Account) -> String {
     let voters = format!("{} of {} voters", status.have, status.voters);
     let mut parts = vec![match status.leader.filter(|_| status.quorum) {
         Some(leader) => format!("{leader} leads with {voters}"),
@@ -148,5 +148,7 @@ fn describe_state(status: &Status) -> String {
             (state, _) => parts.push(format!("{} is {state}", node.id)),
         }
     }
+
+    parts.extend(account.describe_kept_history());
     parts.join("; ")
 }
