@@ -219,6 +219,7 @@ impl PeerCore {
         }
         if renewal.is_last_of_renewal {
             self.server.leases().confirm_touches_up_to(renewal.sent);
+            self.server.answer_waiting_pings(self.now.instant);
         }
     }
 

@@ -214,7 +214,10 @@ impl Leading {
                     core.out.deliver.push(Delivery::Readable { session, after });
                 }
                 Response::Renewed(link, rejected) => self.zab.send_lease_response(link, &rejected),
-                Response::RenewOwnLeases(at) => core.server.leases().renew_all(at),
+                Response::RenewOwnLeases(at) => {
+                    core.server.leases().renew_all(at);
+                    core.server.answer_waiting_pings(core.now.instant);
+                }
             }
         }
     }

@@ -41,6 +41,8 @@ pub(super) struct HeartbeatLink {
     /// The round-trip time. It rises by at most one interval for each burst of echoes, so that a
     /// stall does not count as distance.
     round_trip_ms: u64,
+    /// Since when the echoes have reported that this server is behind the quorum.
+    behind_since: Option<Instant>,
     unanswered: u32,
     sent_at: Instant,
     closed_at: Option<Instant>,
@@ -59,6 +61,7 @@ impl LearnerRole {
             echo_age_ms: 0,
             silence: LeaderSilence::default(),
             round_trip_ms: 0,
+            behind_since: None,
             unanswered: 0,
             sent_at: core.now.instant,
             closed_at: None,
@@ -124,9 +127,19 @@ impl LearnerRole {
                 if let Some(election) = &core.election {
                     election.record_recent_voters(&mut heartbeat.silence);
                 }
+                let repair_ms = ROUND_TRIPS_TOLERATED * heartbeat.round_trip_ms;
                 heartbeat.silence.limit_ms =
-                    u64::from(core.server.options().modes.leader_timeout_ms)
-                        + ROUND_TRIPS_TOLERATED * heartbeat.round_trip_ms;
+                    u64::from(core.server.options().modes.leader_timeout_ms) + repair_ms;
+
+                // On lossy links, the learners take turns at being behind.
+                let now = core.now.instant;
+                heartbeat.behind_since = echo
+                    .is_behind_quorum
+                    .then(|| heartbeat.behind_since.unwrap_or(now));
+                let is_behind = heartbeat
+                    .behind_since
+                    .is_some_and(|since| now - since >= repair_ms);
+                core.server.leases().set_behind_quorum(is_behind);
 
                 heartbeat.unanswered = heartbeat.unanswered.saturating_sub(1);
                 if echo.grace.ms() > 0 && heartbeat.echo.is_none_or(|last| last.grace.ms() == 0) {
@@ -140,9 +153,6 @@ impl LearnerRole {
                 }
 
                 core.server.leases().set_grace_ms(echo.grace.ms().into());
-                core.server
-                    .leases()
-                    .set_behind_quorum(echo.is_behind_quorum);
                 if echo.matches_digest == Some(true) {
                     core.server.set_apache_data(false);
                 }

@@ -524,6 +524,9 @@ impl FrameProcessor<'_, '_> {
             Some(op) if is_read(op) => {
                 let xid = if op == OpCode::Ping { xid::PING } else { xid };
                 if !state.has_no_pending_requests() {
+                    if op == OpCode::Ping {
+                        self.server.on_ping_queued(self.read_ctx.conn);
+                    }
                     return self.queue_read(state, xid, op, take_frame_body(input, length));
                 }
                 self.serve_read(state, xid, op, body);

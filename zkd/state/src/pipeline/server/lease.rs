@@ -1,6 +1,7 @@
-//! Closes the connections whose session lease has ended ([`crate::session::Leases`]).
+//! Applies the session leases to the connections ([`crate::session::Leases`]): closes those whose
+//! lease has ended, and answers the pings of those whose lease is renewed.
 
-use zkd_proto::ids::SessionId;
+use zkd_proto::ids::{ConnId, SessionId};
 use zkd_proto::time::Instant;
 
 use super::ZkServer;
@@ -54,6 +55,34 @@ impl ZkServer {
             self.close_session_connection(session);
         }
         is_local
+    }
+
+    /// Records that a ping of this connection waits behind its requests. The next confirmation of
+    /// the leader may allow an early response.
+    #[cold]
+    pub(in crate::pipeline) fn on_ping_queued(&self, conn: ConnId) {
+        if self.leases.is_enforced() {
+            self.conns_with_waiting_pings.lock().insert(conn);
+        }
+    }
+
+    /// Answers the queued pings that need not wait any more. Call it after each renewal.
+    pub fn answer_waiting_pings(&self, now: Instant) {
+        let waiting = std::mem::take(&mut *self.conns_with_waiting_pings.lock());
+        for conn in waiting {
+            let Some(cnxn) = self.registry.lock().by_id.get(&conn).cloned() else {
+                continue;
+            };
+
+            let mut state = cnxn.state_mut();
+            if !state.can_answer_ping_early(&self.leases, cnxn.touch(), now) {
+                if !state.has_no_pending_requests() {
+                    self.on_ping_queued(conn);
+                }
+            } else if state.answer_queued_pings(now) {
+                cnxn.wake();
+            }
+        }
     }
 
     /// Closes a connection whose lease has ended.

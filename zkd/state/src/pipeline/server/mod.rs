@@ -22,7 +22,7 @@ mod resumed_session;
 mod tests;
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -133,6 +133,8 @@ pub struct ZkServer {
     registry: Mutex<ConnectionRegistry>,
     touches: TouchTable,
     leases: Leases,
+    /// The connections whose pings wait for a renewal; a leaf of the lock order.
+    conns_with_waiting_pings: Mutex<BTreeSet<ConnId>>,
     /// The local sessions; a leaf of the lock order.
     pub(super) local_sessions: Mutex<LocalSessions>,
     stats: Striped<Mutex<ServerStats>>,
@@ -222,6 +224,7 @@ impl ZkServer {
             watches: Mutex::new(watches),
             registry: Mutex::default(),
             touches: TouchTable::default(),
+            conns_with_waiting_pings: Mutex::default(),
             local_sessions: Mutex::default(),
             stats: Striped::default(),
             metrics: Arc::default(),

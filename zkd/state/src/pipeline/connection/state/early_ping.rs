@@ -23,6 +23,7 @@ impl ConnectionState {
         now: Instant,
     ) -> bool {
         let oldest_at = match self.pending.front() {
+            _ if self.failover_deadline().is_some() => return false,
             Some(PendingRequest::AwaitingLeader { received, .. }) => *received,
             // A slow disk must not make a client that has just reconnected time out again.
             Some(PendingRequest::Attaching { .. }) if self.pending.len() == 1 => return true,
@@ -31,6 +32,15 @@ impl ConnectionState {
         };
         let timeout_ms = u64::from(self.session.timeout_ms.unsigned_abs());
         now.ms_since(oldest_at) < timeout_ms && leases.should_keep_client(touch, oldest_at, now)
+    }
+
+    /// Responds to the pings in the queue, ahead of the other requests. Returns true if it had any.
+    pub(crate) fn answer_queued_pings(&mut self, now: Instant) -> bool {
+        let count = self.pending.remove_pings();
+        for _ in 0..count {
+            self.send_early_ping_response(now);
+        }
+        count > 0
     }
 
     /// Encodes a ping response ahead of the pending requests.

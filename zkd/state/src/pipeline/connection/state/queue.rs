@@ -92,11 +92,7 @@ impl PendingQueue {
 
     pub(super) fn pop_front(&mut self) -> Option<PendingRequest> {
         let front = self.requests.pop_front()?;
-        let bytes = front.body_len();
-        self.bytes -= bytes + front.identity_bytes();
-        if bytes > self.large_threshold {
-            self.large_bytes -= bytes;
-        }
+        self.subtract_bytes(&front);
         if let Some(serial) = front.serial_if_awaiting_leader() {
             self.submitted -= 1;
             // Reads after the last write can wait for memory like any other.
@@ -111,6 +107,28 @@ impl PendingQueue {
             }
         }
         Some(front)
+    }
+
+    /// Removes the pings, and returns their number.
+    pub(super) fn remove_pings(&mut self) -> usize {
+        let is_ping = |request: &PendingRequest| {
+            matches!(
+                request,
+                PendingRequest::Read {
+                    op: OpCode::Ping,
+                    ..
+                }
+            )
+        };
+        let (pings, others): (VecDeque<_>, _) = std::mem::take(&mut self.requests)
+            .into_iter()
+            .partition(is_ping);
+        self.requests = others;
+
+        for ping in &pings {
+            self.subtract_bytes(ping);
+        }
+        pings.len()
     }
 
     /// Frees the capacity that an earlier burst of requests has left.
@@ -141,6 +159,15 @@ impl PendingQueue {
         self.bytes += bytes + request.identity_bytes();
         if bytes > self.large_threshold {
             self.large_bytes += bytes;
+        }
+    }
+
+    #[inline]
+    fn subtract_bytes(&mut self, request: &PendingRequest) {
+        let bytes = request.body_len();
+        self.bytes -= bytes + request.identity_bytes();
+        if bytes > self.large_threshold {
+            self.large_bytes -= bytes;
         }
     }
 }

@@ -47,6 +47,22 @@ fn ping_overtakes_a_write_while_the_lease_is_being_renewed() {
 }
 
 #[test]
+fn queued_ping_is_answered_once_after_the_next_renewal() {
+    let (mut s, client) = with_pending_write(|_| ());
+    assert!(ping_at(&mut s, &client, TIMEOUT_MS / 3).is_empty());
+    client.take_wakeup();
+
+    for (renewed_ms, count) in [(0, 0), (1, 1), (2, 0)] {
+        s.server.leases().renew_all(Instant(renewed_ms));
+        s.server.answer_waiting_pings(s.now.instant);
+        assert_eq!(client.take_wakeup(), count > 0);
+        assert_eq!(client.take_frames().len(), count);
+    }
+    s.commit_all();
+    assert_eq!(client.take_frames().len(), 1);
+}
+
+#[test]
 fn ping_waits_on_a_connection_without_a_lease() {
     let (mut s, client) = with_pending_write(|_| ());
     s.server.leases().set_enforced(false);
