@@ -1,4 +1,4 @@
-//! Schedules the renewal and expiry of session leases in every role ([`zkd_state::session::Leases`]).
+//! Schedules the renewal and expiry of session leases in every role ([`Leases`]).
 //!
 //! A learner sends its recently active sessions in a LEASE packet. The leader touches them, and
 //! responds once a quorum has confirmed that it still leads. The leader renews the leases of its
@@ -14,7 +14,7 @@ use zkd_proto::jute::Reader;
 use zkd_proto::record::opcode::OpCode;
 use zkd_proto::time::Instant;
 use zkd_state::pipeline::Request;
-use zkd_state::session::TouchCell;
+use zkd_state::session::{Leases, TouchCell};
 
 use super::PeerCore;
 use crate::zab::LeaseGrace;
@@ -27,10 +27,6 @@ pub(crate) const LEASE_PROBE_SESSION_ID: SessionId = SessionId(i64::MIN);
 /// In a LEASE packet, this timeout asks the leader to end the session. The leader confirms that by
 /// rejecting the entry. An older zkd takes it for a renewal and accepts it.
 pub(super) const END_SESSION: i32 = i32::MIN;
-
-/// Renewals per shortest session timeout. A client pings three times per timeout, so a healthy
-/// lease always has more than 40 % of the timeout left.
-const RENEWALS_PER_TIMEOUT: u64 = 10;
 
 /// Sessions per LEASE or DETACHED packet: at most 12 KiB, far below any usable `jute.maxbuffer`.
 pub(super) const SESSIONS_PER_PACKET: usize = 1024;
@@ -219,7 +215,7 @@ impl PeerCore {
         }
         if renewal.is_last_of_renewal {
             self.server.leases().confirm_touches_up_to(renewal.sent);
-            self.server.answer_waiting_pings(self.now.instant);
+            self.server.on_leases_renewed(self.now.instant);
         }
     }
 
@@ -238,7 +234,7 @@ impl PeerCore {
 /// Returns the time between renewals. Touches reach the leader at least as often as with Apache
 /// ZooKeeper, whose leader collects them every half tick.
 fn renewal_interval_ms(timeout_ms: u64, tick_time_ms: u64) -> u64 {
-    (timeout_ms / RENEWALS_PER_TIMEOUT)
+    Leases::renewal_interval_max_ms(timeout_ms)
         .min(tick_time_ms / 2)
         .max(1)
 }

@@ -6,7 +6,7 @@
 //!
 //! Invariants:
 //! - An echo is repeated only for a heartbeat that has arrived, and while the process computes. A
-//!   leader that is cut off, frozen or blocked stays silent.
+//!   leader that is cut off or frozen stays silent, and so does one whose threads are all blocked.
 //! - A repeated echo renews no lease and confirms no request. It only postpones the learner's
 //!   suspicion, and `syncLimit` still ends a step that never does.
 

@@ -24,9 +24,9 @@ use super::TouchCell;
 /// another client sees the expiry.
 const LEASE_MARGIN_DIVISOR: u64 = 8;
 
-/// A server is in contact with its leader if the last confirmation is younger than this part of the
-/// session timeout. Renewals are twice as frequent, and no client pings that soon after a request.
-const CONTACT_DIVISOR: u64 = 5;
+/// Renewals per shortest session timeout. A client pings three times per timeout, so a healthy
+/// lease always has more than 40 % of the timeout left.
+const RENEWALS_PER_TIMEOUT: u64 = 10;
 
 /// The part of the lease state that all connections of a server share.
 #[derive(Debug, Default)]
@@ -42,6 +42,8 @@ pub struct Leases {
     common_lease_start: AtomicU64,
     /// When the latest confirmed renewal was sent. Every earlier touch has reached the leader.
     last_confirmed_renewal_sent: AtomicU64,
+    /// When the latest confirmation arrived.
+    last_contact: AtomicU64,
     /// Whether the leader reports that this server lags, and that a quorum commits without it.
     is_behind_quorum: AtomicBool,
 }
@@ -86,12 +88,8 @@ impl Leases {
 
     /// Returns true if a quorum has confirmed this server's leader after `at`.
     pub fn is_leader_confirmed_since(&self, at: Instant) -> bool {
-        self.leader_confirmed_at() > at
-    }
-
-    fn leader_confirmed_at(&self) -> Instant {
         let as_leader = self.common_lease_start.load(Ordering::Acquire);
-        Instant(as_leader.max(self.last_confirmed_renewal_sent.load(Ordering::Acquire)))
+        as_leader.max(self.last_confirmed_renewal_sent.load(Ordering::Acquire)) > at.0
     }
 
     /// Records whether the leader reports that a quorum commits without this server.
@@ -99,21 +97,31 @@ impl Leases {
         self.is_behind_quorum.store(is_behind, Ordering::Release);
     }
 
-    /// Returns true if a client whose request has waited since `sent` is best served by staying: it
-    /// has a lease, and this server is neither cut off from its leader nor behind the others.
+    /// Records that a confirmation has just arrived.
+    pub(crate) fn record_contact(&self, now: Instant) {
+        self.last_contact.store(now.0, Ordering::Release);
+    }
+
+    /// Returns true if a client whose request waits is best served by staying: it has a lease, no
+    /// renewal is overdue, and this server is not behind the others.
     ///
     /// The lease of a server that is cut off stays valid for a while, but ends too late for some
     /// clients to resume their sessions elsewhere.
-    pub(crate) fn should_keep_client(&self, cell: &TouchCell, sent: Instant, now: Instant) -> bool {
+    pub(crate) fn should_keep_client(&self, cell: &TouchCell, now: Instant) -> bool {
         let has_lease =
             !self.is_unlimited && self.close_deadline(cell).is_some_and(|end| now < end);
 
-        let lease_start = cell.lease_start().unwrap_or_default();
-        let confirmed_at = self.leader_confirmed_at().max(lease_start);
-        let contact_ms = u64::from(cell.timeout_ms().unsigned_abs()) / CONTACT_DIVISOR;
-        let has_contact = confirmed_at > sent || now.ms_since(confirmed_at) < contact_ms;
+        let last_contact = Instant(self.last_contact.load(Ordering::Acquire));
+        let contact_at = last_contact.max(cell.lease_start().unwrap_or_default());
+        let timeout_ms = u64::from(cell.timeout_ms().unsigned_abs());
+        let has_contact = now.ms_since(contact_at) < Self::renewal_interval_max_ms(timeout_ms);
 
         has_lease && has_contact && !self.is_behind_quorum.load(Ordering::Acquire)
+    }
+
+    /// Returns the longest time between two renewals for a session with this timeout, in ms.
+    pub fn renewal_interval_max_ms(timeout_ms: u64) -> u64 {
+        (timeout_ms / RENEWALS_PER_TIMEOUT).max(1)
     }
 
     /// Returns when the connection must be closed, or `None` if it needs no lease.

@@ -216,7 +216,7 @@ impl Leading {
                 Response::Renewed(link, rejected) => self.zab.send_lease_response(link, &rejected),
                 Response::RenewOwnLeases(at) => {
                     core.server.leases().renew_all(at);
-                    core.server.answer_waiting_pings(core.now.instant);
+                    core.server.on_leases_renewed(core.now.instant);
                 }
             }
         }

@@ -2,10 +2,12 @@
 //! lease has ended, and answers the pings of those whose lease is renewed.
 
 use zkd_proto::ids::{ConnId, SessionId};
+use zkd_proto::record::opcode::OpCode;
 use zkd_proto::time::Instant;
 
 use super::ZkServer;
 use crate::pipeline::connection::state::{ConnectionPhase, ConnectionState};
+use crate::pipeline::stats::BatchStats;
 use crate::pipeline::{CloseReason, ServerCnxn};
 use crate::session::Leases;
 
@@ -66,23 +68,37 @@ impl ZkServer {
         }
     }
 
-    /// Answers the queued pings that need not wait any more. Call it after each renewal.
-    pub fn answer_waiting_pings(&self, now: Instant) {
+    /// Records that a renewal has just been confirmed, and answers the queued pings that need not
+    /// wait any more.
+    pub fn on_leases_renewed(&self, now: Instant) {
+        self.leases.record_contact(now);
+
         let waiting = std::mem::take(&mut *self.conns_with_waiting_pings.lock());
         for conn in waiting {
-            let Some(cnxn) = self.registry.lock().by_id.get(&conn).cloned() else {
-                continue;
-            };
-
-            let mut state = cnxn.state_mut();
-            if !state.can_answer_ping_early(&self.leases, cnxn.touch(), now) {
-                if !state.has_no_pending_requests() {
-                    self.on_ping_queued(conn);
-                }
-            } else if state.answer_queued_pings(now) {
-                cnxn.wake();
+            let cnxn = self.registry.lock().by_id.get(&conn).cloned();
+            if let Some(cnxn) = cnxn {
+                self.answer_waiting_pings(&cnxn, now);
             }
         }
+    }
+
+    fn answer_waiting_pings(&self, cnxn: &ServerCnxn, now: Instant) {
+        let mut state = cnxn.state_mut();
+        if !state.can_answer_ping_early(&self.leases, cnxn.touch(), now) {
+            if !state.has_no_pending_requests() {
+                self.on_ping_queued(cnxn.id());
+            }
+            return;
+        }
+
+        let mut stats = BatchStats::new(&self.metrics);
+        for _ in 0..state.answer_queued_pings(now) {
+            stats.sent += 1;
+            self.metrics.operations.record(OpCode::Ping);
+        }
+        drop(state);
+        self.record_batch(&stats);
+        cnxn.wake();
     }
 
     /// Closes a connection whose lease has ended.

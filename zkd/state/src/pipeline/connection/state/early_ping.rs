@@ -31,16 +31,16 @@ impl ConnectionState {
             _ => return false,
         };
         let timeout_ms = u64::from(self.session.timeout_ms.unsigned_abs());
-        now.ms_since(oldest_at) < timeout_ms && leases.should_keep_client(touch, oldest_at, now)
+        now.ms_since(oldest_at) < timeout_ms && leases.should_keep_client(touch, now)
     }
 
-    /// Responds to the pings in the queue, ahead of the other requests. Returns true if it had any.
-    pub(crate) fn answer_queued_pings(&mut self, now: Instant) -> bool {
+    /// Responds to the pings in the queue, ahead of the other requests. Returns their number.
+    pub(crate) fn answer_queued_pings(&mut self, now: Instant) -> usize {
         let count = self.pending.remove_pings();
         for _ in 0..count {
             self.send_early_ping_response(now);
         }
-        count > 0
+        count
     }
 
     /// Encodes a ping response ahead of the pending requests.

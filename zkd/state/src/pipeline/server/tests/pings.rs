@@ -27,17 +27,19 @@ fn ping_at(s: &mut TestServer, client: &Client, at_ms: u64) -> Vec<Vec<u8>> {
 #[test]
 fn ping_overtakes_a_write_while_the_lease_is_being_renewed() {
     // The write is sent at 0 ms.
-    let contact_ms = TIMEOUT_MS / 5;
+    let contact_ms = TIMEOUT_MS / 10;
     for (renewed_ms, ping_ms, is_early) in [
         (0, 0, true),
         (0, contact_ms - 1, true),
         (0, contact_ms, false),
-        (1, 3 * contact_ms, true),
-        (6000, TIMEOUT_MS - 1, true),
-        (6000, TIMEOUT_MS, false),
+        (1, contact_ms, true),
+        (1, contact_ms + 1, false),
+        (7900, TIMEOUT_MS - 1, true),
+        (7900, TIMEOUT_MS, false),
     ] {
         let (mut s, client) = with_pending_write(|_| ());
         s.server.leases().renew_all(Instant(renewed_ms));
+        s.server.on_leases_renewed(Instant(renewed_ms));
         let early = ping_at(&mut s, &client, ping_ms).len();
         assert_eq!(early, usize::from(is_early), "{renewed_ms} {ping_ms}");
 
@@ -52,9 +54,9 @@ fn queued_ping_is_answered_once_after_the_next_renewal() {
     assert!(ping_at(&mut s, &client, TIMEOUT_MS / 3).is_empty());
     client.take_wakeup();
 
-    for (renewed_ms, count) in [(0, 0), (1, 1), (2, 0)] {
-        s.server.leases().renew_all(Instant(renewed_ms));
-        s.server.answer_waiting_pings(s.now.instant);
+    for (is_behind, count) in [(true, 0), (false, 1), (false, 0)] {
+        s.server.leases().set_behind_quorum(is_behind);
+        s.server.on_leases_renewed(s.now.instant);
         assert_eq!(client.take_wakeup(), count > 0);
         assert_eq!(client.take_frames().len(), count);
     }
