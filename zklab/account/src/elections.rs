@@ -29,8 +29,6 @@ pub(crate) struct ElectionFacts {
     leaders: Vec<(u64, i64, NodeId)>,
     /// The newest commit of each epoch since the last election.
     commits: BTreeMap<i64, HexZxid>,
-    /// Whether the packets have shown the last commit before the next election.
-    has_last_commit: bool,
     /// The leader that has transferred its leadership since the last election.
     transferred_by: Option<NodeId>,
 }
@@ -45,7 +43,6 @@ impl ElectionFacts {
             }
         }
 
-        self.has_last_commit |= matches!(event.kind, LabEventKind::LastCommit { .. });
         match &event.kind {
             // A standalone server's zxids belong to no election.
             LabEventKind::NodeServing {
@@ -90,7 +87,6 @@ impl ElectionFacts {
                 committed,
                 leader_zxid: None,
             }),
-            has_all_commits: std::mem::take(&mut self.has_last_commit),
         }
     }
 
@@ -117,7 +113,6 @@ impl ElectionFacts {
                         leader_zxid,
                     })
                 });
-        election.has_all_commits &= leader_zxid.is_some() && election.lost_history.is_none();
     }
 
     /// Returns the last leader that was seen to serve in another epoch.

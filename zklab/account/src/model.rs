@@ -165,9 +165,6 @@ pub struct Election {
     /// What the leader lacked of the ensemble's history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_history: Option<LostHistory>,
-    /// Whether the leader's vote was seen to reach the last commit before the election.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_all_commits: bool,
 }
 
 /// Evidence that a new leader started below a committed zxid.

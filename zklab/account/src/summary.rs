@@ -43,16 +43,19 @@ impl Account {
         parts.join("; ")
     }
 
-    /// Describes the elections that were seen to keep all committed writes, if there are any. The
-    /// summary names those that have lost history.
-    pub fn describe_kept_history(&self) -> Option<String> {
+    /// Describes whether the elections have lost committed writes, if there were any elections. The
+    /// lab does not see every commit, so it cannot rule a loss out.
+    pub fn describe_history(&self) -> Option<String> {
         let elections = self.elections();
-        let kept = elections.iter().filter(|election| election.has_all_commits);
-        match (kept.count(), elections.len()) {
-            (0, _) => None,
-            (kept, all) if kept == all => Some("no election lost a committed write".to_owned()),
-            (kept, all) => Some(format!(
-                "{kept} of {all} elections were seen to lose no committed write"
+        let losing = elections
+            .iter()
+            .filter(|election| election.lost_history.is_some());
+        match losing.count() as u64 {
+            _ if elections.is_empty() => None,
+            0 => Some("no election was seen to lose a committed write".to_owned()),
+            count => Some(format!(
+                "{} lost committed writes",
+                format_count(count, "election")
             )),
         }
     }

@@ -149,6 +149,6 @@ fn describe_state(status: &Status, account: &Account) -> String {
         }
     }
 
-    parts.extend(account.describe_kept_history());
+    parts.extend(account.describe_history());
     parts.join("; ")
 }

@@ -129,14 +129,19 @@ fn failover_is_never_listed_under_a_harmless_fault() {
 
 #[test]
 fn history_is_lost_exactly_if_the_leader_starts_below_a_commit() {
-    for (kind, epoch, zxid, is_lost) in [
-        ("txn.committed", 2, "0x100000005", false),
-        ("txn.committed", 2, "0x100000004", true),
-        ("txn.committed", 1, "0x0", true),
-        ("client.write_acked", 2, "0x100000005", false),
+    for (epoch, zxid, is_lost) in [
+        (2, "0x100000005", false),
+        (2, "0x100000004", true),
+        (1, "0x0", true),
     ] {
         let mut lab = RecordedLab::new(3, "zkd");
-        lab.add(900, 0, "wire", kind, json!({"zxid": "0x100000005"}));
+        lab.add(
+            900,
+            0,
+            "wire",
+            "txn.committed",
+            json!({"zxid": "0x100000005"}),
+        );
         for node in 1..=3 {
             lab.kill(1000, node);
             lab.restart(2000, node);
@@ -160,10 +165,8 @@ fn history_is_lost_exactly_if_the_leader_starts_below_a_commit() {
         };
         assert_eq!(election.leader, Some(NodeId(3)));
         assert_eq!(election.describe("").contains("history was lost"), is_lost);
-
-        // Only the packets show that no later commit has followed.
-        let is_kept = !is_lost && kind == "txn.committed";
-        assert_eq!(account.describe_kept_history().is_some(), is_kept);
+        let history = account.describe_history().unwrap();
+        assert_eq!(history == "1 election lost committed writes", is_lost);
     }
 }
 
