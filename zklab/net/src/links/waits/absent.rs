@@ -155,10 +155,11 @@ impl AbsentClients {
             |_: &_, waiting: &mut WaitingClient| waiting.client.owner.ids().any(|id| id == owner);
         for (_, waiting) in Vec::from_iter(self.waiting.extract_if(.., is_own)) {
             let to_us = exit_us.unwrap_or(waiting.seen_running_us.max(waiting.last_attempt_us));
-            if waiting.is_replaced {
-                log.record_loss(&waiting.client, to_us);
-            } else {
+            if !waiting.is_replaced {
                 log.reports.add_wait(&waiting.client, waiting.start, to_us);
+            } else if waiting.client.owner.app_process.is_none() {
+                // In an application, the new session may be that of another process.
+                log.record_loss(&waiting.client, to_us);
             }
             self.add_departed(waiting.client, to_us, log);
         }

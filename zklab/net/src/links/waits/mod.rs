@@ -92,6 +92,14 @@ impl WaitMeter {
     /// process `pid`. Call it regularly, on a thread that may block.
     pub fn inspect_app_sockets(&self, endpoint: usize, pid: u32) {
         let began_us = now_us();
+        let processes = self.tracker().app_processes(endpoint);
+        for exited in processes
+            .into_iter()
+            .filter(|process| self.has_exited(*process))
+        {
+            self.tracker().search_again(exited, began_us);
+        }
+
         let queries = self.tracker().socket_queries(endpoint, began_us);
         if queries.is_empty() {
             return;

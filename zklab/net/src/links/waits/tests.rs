@@ -579,17 +579,20 @@ fn syn_of_another_client_waits_on_after_a_session_is_granted() {
 }
 
 #[test]
-fn syn_counts_once_it_is_notable_unless_the_application_sends_four_letter_words() {
+fn syn_counts_once_it_is_notable_unless_the_application_checks_the_servers() {
     let notable_ms = NOTABLE_WAIT_US / 1000;
-    for (sends_words, seen_ms, count) in [
-        (false, notable_ms, 1),
-        (false, notable_ms - 1, 0),
-        (true, notable_ms, 0),
+    for (check, seen_ms, count) in [
+        (None, notable_ms, 1),
+        (None, notable_ms - 1, 0),
+        (Some(&b"ruok"[..]), notable_ms, 0),
+        (Some(b""), notable_ms, 0),
     ] {
         let mut tracker = WaitTracker::default();
-        if sends_words {
-            let check = tracker.send_syn(1, 0);
-            tracker.on_sent(check, b"ruok", 0);
+        if let Some(bytes) = check {
+            let id = tracker.send_syn(1, 0);
+            tracker.on_established(id);
+            tracker.on_sent(id, bytes, 0);
+            tracker.on_client_closed(id, 0);
         }
 
         let id = tracker.send_syn(1, 0);
@@ -615,6 +618,30 @@ fn exit_of_a_script_ends_its_client_although_its_application_runs() {
     let reports = tracker.take_reports();
     assert_eq!(rows(&reports), [(2, 0, 500, false)]);
     assert!(session_changes(&reports).is_empty());
+}
+
+#[test]
+fn socket_that_outlives_its_process_gets_its_next_holder() {
+    let child = OwnerId::Process(8, 1);
+    let mut tracker = WaitTracker::default();
+    let id = tracker.open_app_session(9, 0);
+    tracker.set_app_process(id, Some(child), 100_000);
+
+    tracker.search_again(child, 200_000);
+    tracker.inspect(&[id], 200);
+    assert_eq!(Vec::from_iter(tracker.app_processes(20)), [PROCESS]);
+}
+
+#[test]
+fn session_of_another_process_costs_an_exiting_one_nothing() {
+    let mut tracker = WaitTracker::default();
+    let id = tracker.open_app_session(9, 0);
+    tracker.inspect(&[id], 100);
+    tracker.close(id, 500_000);
+
+    tracker.open_app_session(10, 1000);
+    tracker.review(1_100_000, &[PROCESS], false);
+    assert!(session_changes(&tracker.take_reports()).is_empty());
 }
 
 #[test]

@@ -2,7 +2,10 @@
 //! when it gives up on a SYN, which sends no packet.
 //!
 //! An unanswered SYN does not show what its sender would have sent. It counts as an attempt to open
-//! a session, unless the application also sends other things, such as four-letter words.
+//! a session, unless the application also sends other things, such as four-letter words, or
+//! checks whether ports are open.
+
+use std::collections::BTreeSet;
 
 use zklab_base::event::NOTABLE_WAIT_US;
 use zklab_base::id::NodeId;
@@ -50,6 +53,39 @@ impl WaitTracker {
         }
     }
 
+    /// Records an application that closes a connection at once, without sending anything.
+    pub(super) fn note_port_check(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connections.get(&id)
+            && matches!(connection.phase, Phase::Opened)
+            && let Some(socket) = connection.app_socket
+            && socket.search_from_us.is_some()
+        {
+            self.apps_with_other_protocols.insert(socket.endpoint);
+        }
+    }
+
+    /// Returns the processes that were found to hold the sockets of the application on `endpoint`.
+    pub(in crate::links::waits) fn app_processes(&self, endpoint: usize) -> BTreeSet<OwnerId> {
+        let owners = self
+            .connections
+            .values()
+            .filter_map(|connection| connection.owner.as_ref());
+        let own = owners.filter(|owner| owner.id == Some(OwnerId::App(endpoint)));
+        own.filter_map(|owner| owner.app_process).collect()
+    }
+
+    /// Searches again for the holders of the sockets of a process that has exited. After a fork,
+    /// its parent or its child may still have them.
+    pub(in crate::links::waits) fn search_again(&mut self, exited: OwnerId, at_us: u64) {
+        for connection in self.connections.values_mut() {
+            if (connection.owner.as_ref()).is_some_and(|owner| owner.app_process == Some(exited))
+                && let Some(socket) = &mut connection.app_socket
+            {
+                socket.search_from_us = Some(at_us);
+            }
+        }
+    }
+
     /// Returns the sockets of the application on `endpoint` that are due for a lookup.
     pub(in crate::links::waits) fn socket_queries(
         &self,
@@ -83,7 +119,7 @@ impl WaitTracker {
         };
         let search = (connection.app_socket.as_mut())
             .and_then(|socket| socket.search_from_us.take_if(|us| *us <= searched_us));
-        if search.is_none() {
+        if search.is_none() || process.is_none() {
             return;
         }
 

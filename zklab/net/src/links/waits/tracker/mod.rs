@@ -294,6 +294,8 @@ impl WaitTracker {
 
     /// Records that the client has closed a connection.
     pub(super) fn on_client_closed(&mut self, id: ConnectionId, at_us: u64) {
+        self.note_port_check(id);
+
         let has_left = self.connections.get(&id).is_some_and(|connection| {
             // A client that gives up on its server has waited. One that exits need not have.
             let has_waited = (connection.pending.front())
