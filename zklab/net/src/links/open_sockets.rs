@@ -12,7 +12,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use zklab_base::process_stat::{processes, stat_of};
+use zklab_base::process_stat::{has_exited, processes, stat_of};
 
 use super::programs::read_inodes;
 
@@ -40,7 +40,7 @@ pub(super) struct SocketHolder {
 
 impl SocketHolder {
     fn read(pid: u32) -> Option<Self> {
-        let stat = stat_of(pid)?;
+        let stat = stat_of(pid).filter(|stat| !has_exited(stat))?;
 
         // A runtime may rename its main thread, so the command line has the better name.
         let command_line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
@@ -71,8 +71,9 @@ struct HolderSearch {
 impl HolderSearch {
     fn find(&mut self, inode: &str) -> Option<SocketHolder> {
         // One reading of a process serves all connections that it has opened in a burst.
-        if let Some((pid, _)) = self.known.iter().find(|(_, open)| open.contains(inode)) {
-            return SocketHolder::read(*pid);
+        let earlier = self.known.iter().find(|(_, open)| open.contains(inode));
+        if let Some(holder) = earlier.and_then(|(pid, _)| SocketHolder::read(*pid)) {
+            return Some(holder);
         }
 
         let known = Vec::from_iter(self.known.iter().rev().map(|(pid, _)| *pid));
@@ -150,6 +151,28 @@ mod tests {
     use std::process::Command;
 
     use super::*;
+
+    #[test]
+    fn socket_of_an_exited_holder_is_found_in_the_process_that_shares_it() {
+        let (ours, theirs) = UnixStream::pair().unwrap();
+        let theirs = fs::File::from(OwnedFd::from(theirs));
+        let inode = theirs.metadata().unwrap().ino().to_string();
+        let mut cat = Command::new("/bin/cat");
+        let mut child = cat.stdin(theirs.try_clone().unwrap()).spawn().unwrap();
+
+        let mut search = HolderSearch::default();
+        assert_eq!(
+            search.read_until_found(vec![child.id()], &inode),
+            Some(child.id())
+        );
+        drop(ours);
+        child.wait().unwrap();
+        assert!(
+            search
+                .find(&inode)
+                .is_some_and(|holder| holder.pid != child.id())
+        );
+    }
 
     #[test]
     fn holder_is_named_after_its_program_and_forgotten_after_its_exit() {
