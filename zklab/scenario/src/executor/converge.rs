@@ -14,6 +14,7 @@ use zklab_ensemble::cluster::status::{NodeState, NodeStatus, Status};
 use zklab_ensemble::fault::heal::HealRequest;
 use zklab_ensemble::fault::process::{PauseRequest, RestartRequest, ResumeRequest, StartRequest};
 use zklab_ensemble::fault::request::FaultRequest;
+use zklab_ensemble::load::OpMix;
 use zklab_ensemble::node::SettingChanges;
 use zklab_ensemble::supervisor::protocol::{LabInfo, Request};
 use zklab_net::probe::readiness;
@@ -344,12 +345,13 @@ impl Executor {
         let begin = self.lab.timeline_now_us();
         let mut goal: Option<(i64, HexZxid)> = None;
         let mut asked_after_us = 0;
+        let has_writes = OpMix::parse(&self.plan.mix).is_ok_and(|mix| mix.has_writes());
         loop {
             let asked = Instant::now();
             // Apache ZooKeeper's followers reach a new leader's first zxid only with a write.
             if let Some((_, zxid)) = &mut goal
                 && Zxid(zxid.0).counter() == 0
-                && self.load.is_stopped()
+                && (self.load.is_stopped() || !has_writes)
             {
                 *zxid = HexZxid::default();
             }
