@@ -8,7 +8,7 @@
 //! shorten histories on purpose, and other programs know neither file. The floor is then *void*,
 //! and a marker counts only where no restore explains it.
 
-use zkd_proto::ids::Zxid;
+use zkd_proto::ids::{Epoch, Zxid};
 use zkd_proto::planted::{self, Planted};
 
 use super::StorageOptions;
@@ -27,8 +27,8 @@ pub(super) struct Assessment {
     pub defect: Option<IntegrityError>,
     /// The floor, unless it is missing or void.
     pub floor: Option<Floor>,
-    /// True if the floor applies and is not a copy. Only then did this server write the files last,
-    /// so that its roster still holds.
+    /// True if the floor is not a copy, and nobody else has served from the files since it was
+    /// written. Only then does the server's roster still hold.
     pub has_own_floor: bool,
     /// True if the history comes from a backup, and so may lack writes that this server has
     /// acknowledged. A complete copy of a server's files does not count.
@@ -48,8 +48,12 @@ pub(super) fn assess(
     notes: &mut Vec<RecoveryNote>,
 ) -> Assessment {
     let is_member = options.distributed;
-    let floor = applicable_floor(history, evidence);
-    let has_own_floor = floor.is_some() && evidence.floor.is_some_and(|stored| !stored.is_copy);
+    let floor = applicable_floor(history, evidence, evidence.accepted_epoch);
+
+    // A power failure can keep a new `acceptedEpoch` without the floor that was fsynced with it.
+    let served_epoch = evidence.current_epoch.or(evidence.accepted_epoch);
+    let has_own_floor = evidence.floor.is_some_and(|stored| !stored.is_copy)
+        && (floor.or_else(|| applicable_floor(history, evidence, served_epoch))).is_some();
 
     // A member without any snapshot was emptied, and there are separate rules for that.
     let is_emptied_standalone = !is_member && !options.initialize && !history.has_files();
@@ -88,7 +92,8 @@ fn is_from_backup(history: &ReplayedHistory, evidence: &Evidence) -> bool {
     let floor = evidence.floor.map(|stored| stored.floor);
     let is_shorter = floor.is_some_and(|floor| floor.last_zxid > history.last)
         || markers_beyond(evidence, history.last).next().is_some();
-    let is_continued = floor.is_some_and(|floor| has_later_epoch(history, evidence, &floor));
+    let is_continued =
+        floor.is_some_and(|floor| has_later_epoch(history, evidence.accepted_epoch, &floor));
     history.has_files() && (evidence.lacks_current_epoch || is_shorter && !is_continued)
 }
 
@@ -105,20 +110,24 @@ fn last_known_commit(history: &ReplayedHistory) -> Option<Zxid> {
         .filter(|_| end == history.last)
 }
 
-/// Returns true if the files have a later epoch than the floor. This server would have updated the
-/// floor, so another program or server wrote them.
-fn has_later_epoch(history: &ReplayedHistory, evidence: &Evidence, floor: &Floor) -> bool {
+/// Returns true if the history or an epoch file has a later epoch than the floor. This server would
+/// have updated the floor, so another program or server wrote them.
+fn has_later_epoch(history: &ReplayedHistory, file_epoch: Option<Epoch>, floor: &Floor) -> bool {
     let own_epoch = floor.epochs.map(|epochs| epochs.accepted);
-    let found_epoch = evidence.accepted_epoch.max(Some(history.last.epoch()));
+    let found_epoch = file_epoch.max(Some(history.last.epoch()));
     own_epoch.is_some() && found_epoch > own_epoch
 }
 
-/// Returns the floor, unless it is not about these files.
-fn applicable_floor(history: &ReplayedHistory, evidence: &Evidence) -> Option<Floor> {
+/// Returns the floor, unless it is not about these files, whose epoch is `file_epoch`.
+fn applicable_floor(
+    history: &ReplayedHistory,
+    evidence: &Evidence,
+    file_epoch: Option<Epoch>,
+) -> Option<Floor> {
     let stored = evidence.floor?;
 
     let mut later_markers = markers_beyond(evidence, stored.floor.last_zxid);
-    let is_outdated = has_later_epoch(history, evidence, &stored.floor)
+    let is_outdated = has_later_epoch(history, file_epoch, &stored.floor)
         || stored.floor.is_stopped && later_markers.next().is_some();
 
     // The backup of a running server may have copied the logs before the floor. The files of a

@@ -25,6 +25,8 @@ pub(super) struct Evidence {
     pub has_original_file: bool,
     /// The value of `acceptedEpoch`, if it can be read.
     pub accepted_epoch: Option<Epoch>,
+    /// The value of `currentEpoch`, if it can be read.
+    pub current_epoch: Option<Epoch>,
     /// True if the file `currentEpoch` does not exist.
     pub lacks_current_epoch: bool,
     /// The current [`Disk::boot_id`].
@@ -56,6 +58,7 @@ impl Evidence {
     pub(super) fn read<D: Disk>(disk: &D) -> Result<Self, StorageError> {
         // A running server writes the floor before the epoch file.
         let accepted_epoch = epoch::load(disk, epoch::ACCEPTED).ok().flatten();
+        let current_epoch = epoch::load(disk, epoch::CURRENT).ok().flatten();
         let floor = floor::read(disk);
 
         let logs = log_format::list(disk)?;
@@ -85,6 +88,7 @@ impl Evidence {
             markers,
             has_original_file,
             accepted_epoch,
+            current_epoch,
             lacks_current_epoch: disk.is_missing(Dir::Snap, epoch::CURRENT),
             boot_id: disk.boot_id(),
         })

@@ -34,6 +34,22 @@ fn the_last_commit_needs_no_fsync_and_outlasts_restarts() {
     }
 }
 
+/// Regression test for simulator seed 3883: without its roster, a server with a shortened member list
+/// led a second ensemble.
+#[test]
+fn the_roster_outlasts_an_epoch_that_was_accepted_without_the_floor() {
+    for (files, has_own_floor) in [
+        (&[epoch::ACCEPTED][..], true),
+        (&[epoch::ACCEPTED, epoch::CURRENT], false),
+    ] {
+        let (disk, _storage) = member();
+        for name in files {
+            epoch::store(&disk, name, Epoch(2)).unwrap();
+        }
+        assert_eq!(past(&disk).has_own_floor, has_own_floor);
+    }
+}
+
 #[test]
 fn the_last_commit_counts_in_a_copy_only_if_the_server_had_stopped() {
     for is_stopped in [false, true] {
