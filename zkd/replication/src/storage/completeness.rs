@@ -82,7 +82,7 @@ pub(super) fn assess(
         floor,
         has_own_floor,
         is_restored: floor.is_none() && is_from_backup(history, evidence),
-        committed: last_known_commit(history).filter(|_| floor.is_some()),
+        committed: last_known_commit(history).filter(|_| floor.is_some() || has_own_floor),
     }
 }
 

@@ -37,7 +37,7 @@ fn the_last_commit_needs_no_fsync_and_outlasts_restarts() {
 /// Regression test for simulator seed 3883: without its roster, a server with a shortened member list
 /// led a second ensemble.
 #[test]
-fn the_roster_outlasts_an_epoch_that_was_accepted_without_the_floor() {
+fn roster_and_last_commit_outlast_an_epoch_that_was_accepted_without_the_floor() {
     for (files, has_own_floor) in [
         (&[epoch::ACCEPTED][..], true),
         (&[epoch::ACCEPTED, epoch::CURRENT], false),
@@ -46,7 +46,9 @@ fn the_roster_outlasts_an_epoch_that_was_accepted_without_the_floor() {
         for name in files {
             epoch::store(&disk, name, Epoch(2)).unwrap();
         }
-        assert_eq!(past(&disk).has_own_floor, has_own_floor);
+        let past = past(&disk);
+        assert_eq!(past.has_own_floor, has_own_floor);
+        assert_eq!(past.committed, has_own_floor.then_some(zxid(1, 3)));
     }
 }
 
