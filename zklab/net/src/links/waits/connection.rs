@@ -52,6 +52,8 @@ pub(super) struct Connection {
     /// The owner of the client's socket, if it has been searched for and the socket still existed.
     pub(super) owner: Option<Owner>,
     pub(super) is_searching_owner: bool,
+    /// When the handshake succeeded, once it has.
+    pub(super) granted_us: u64,
     /// `None` for a client on the host.
     pub(super) app_socket: Option<AppSocket>,
     pub(super) has_server_closed: bool,

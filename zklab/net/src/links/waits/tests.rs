@@ -715,6 +715,20 @@ fn first_session_of_a_name_is_reported_once_even_if_the_owner_is_found_late() {
 }
 
 #[test]
+fn new_session_continues_its_client_even_if_the_owner_is_found_late() {
+    let mut tracker = after_lost_request(1, SET_DATA);
+    let id = tracker.open(None, NodeId(2), 5_000_000);
+    assert!(tracker.on_sent(id, &handshake(0, &[0; 16]), 5_000_000));
+    tracker.grant(id, 10, 5100);
+    tracker.set_owner(id, Some(Owner::of_user(PROCESS, "java")), 5_300_000);
+
+    let reports = tracker.take_reports();
+    assert_eq!(rows(&reports), [(1, 100, 5100, false)]);
+    assert_eq!(session_changes(&reports), ["lost 0x9 at 0"]);
+    assert_eq!(tracker.open_waits(9000), []);
+}
+
+#[test]
 fn probe_and_its_reconnects_are_ignored() {
     let mut tracker = WaitTracker::default();
     let id = tracker.open(None, NodeId(1), 0);

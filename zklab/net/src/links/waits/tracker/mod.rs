@@ -86,6 +86,7 @@ impl WaitTracker {
             phase: Phase::Opened,
             owner,
             is_searching_owner: false,
+            granted_us: 0,
             app_socket: None,
             has_server_closed: false,
             is_closing: false,
@@ -154,13 +155,25 @@ impl WaitTracker {
         };
         connection.is_searching_owner = false;
 
-        match &mut connection.phase {
-            Phase::Serving(client) => {
-                client.owner = owner.unwrap_or_else(Owner::unknown);
-                self.log.record_name(&client.owner.name, at_us);
-            }
-            _ => connection.owner = owner,
+        let Phase::Serving(client) = &mut connection.phase else {
+            connection.owner = owner;
+            return;
+        };
+        client.owner = owner.unwrap_or_else(Owner::unknown);
+        self.log.record_name(&client.owner.name, at_us);
+
+        // On a busy host, the handshake is answered first, and could not continue a client then.
+        let granted_us = connection.granted_us;
+        let Some(waiting) = self.absent.take_by_owner(&client.owner, granted_us) else {
+            return;
+        };
+        if waiting.start.at_us > granted_us {
+            return self.absent.add_waiting(waiting, &mut self.log);
         }
+        self.log
+            .reports
+            .add_wait(&waiting.client, waiting.start, granted_us);
+        self.record_replacement(&waiting, granted_us);
     }
 
     /// Processes bytes that the client has received.
@@ -248,6 +261,7 @@ impl WaitTracker {
         client.session = granted;
         client.timeout_us = timeout_at(head, GRANTED_TIMEOUT_OFFSET);
         connection.phase = Phase::Serving(client);
+        connection.granted_us = at_us;
         self.served.insert(granted, id);
         self.connections.insert(id, connection);
     }
