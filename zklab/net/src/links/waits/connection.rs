@@ -54,6 +54,9 @@ pub(super) struct Connection {
     pub(super) is_searching_owner: bool,
     /// When the handshake succeeded, once it has.
     pub(super) granted_us: u64,
+    /// When a new session was granted that continues this client, if the connection turns out to
+    /// have ended. A cut link can hold the client's FIN back.
+    pub(super) replaced_us: Option<u64>,
     /// `None` for a client on the host.
     pub(super) app_socket: Option<AppSocket>,
     pub(super) has_server_closed: bool,

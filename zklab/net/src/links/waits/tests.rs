@@ -621,6 +621,23 @@ fn exit_of_a_script_ends_its_client_although_its_application_runs() {
 }
 
 #[test]
+fn new_session_continues_a_client_whose_close_arrives_later() {
+    for (granted_ms, is_continued) in [(TIMEOUT_MS, true), (TIMEOUT_MS - 1, false)] {
+        let mut tracker = WaitTracker::default();
+        let old = tracker.open_app_session(9, 0);
+        tracker.on_sent(old, &request(1, SET_DATA, 0), 100_000);
+        tracker.open_app_session(10, granted_ms);
+        tracker.on_client_closed(old, 4_100_000);
+
+        let reports = tracker.take_reports();
+        let expected = is_continued.then_some((2, 100, granted_ms, false));
+        assert_eq!(rows(&reports), Vec::from_iter(expected));
+        assert_eq!(session_changes(&reports).len(), usize::from(is_continued));
+        assert_eq!(tracker.open_waits(9000).is_empty(), is_continued);
+    }
+}
+
+#[test]
 fn socket_that_outlives_its_process_gets_its_next_holder() {
     let child = OwnerId::Process(8, 1);
     let mut tracker = WaitTracker::default();

@@ -142,6 +142,20 @@ impl WaitTracker {
         }
     }
 
+    /// Marks a connection of `owner` whose request has outlasted its session timeout, because a new
+    /// session has been granted that continues no other client.
+    pub(super) fn mark_silent_client_replaced(&mut self, owner: &Owner, at_us: u64) {
+        let is_given_up = |connection: &&mut Connection| {
+            let is_silent = matches!(&connection.phase, Phase::Serving(client)
+                if client.owner.may_be(owner) && client.is_overdue(at_us));
+            is_silent && !connection.pending.is_empty() && connection.replaced_us.is_none()
+        };
+        let silent = self.connections.values_mut().filter(is_given_up);
+        if let Some(connection) = silent.min_by_key(|connection| connection.opened.at_us) {
+            connection.replaced_us = Some(at_us);
+        }
+    }
+
     /// Starts the wait of a handshake with its owner's unanswered attempts, because a client tries
     /// the next server before the lab sees that it has given up. An attempt that is still open
     /// afterwards belongs to another client, and counts again.

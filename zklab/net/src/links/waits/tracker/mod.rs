@@ -87,6 +87,7 @@ impl WaitTracker {
             owner,
             is_searching_owner: false,
             granted_us: 0,
+            replaced_us: None,
             app_socket: None,
             has_server_closed: false,
             is_closing: false,
@@ -170,10 +171,13 @@ impl WaitTracker {
         if waiting.start.at_us > granted_us {
             return self.absent.add_waiting(waiting, &mut self.log);
         }
-        self.log
-            .reports
-            .add_wait(&waiting.client, waiting.start, granted_us);
-        self.record_replacement(&waiting, granted_us);
+        self.continue_late(&waiting, granted_us);
+    }
+
+    /// Records that a session which was granted earlier has continued this client.
+    fn continue_late(&mut self, waiting: &WaitingClient, granted_us: u64) {
+        (self.log.reports).add_wait(&waiting.client, waiting.start, granted_us);
+        self.record_replacement(waiting, granted_us);
     }
 
     /// Processes bytes that the client has received.
@@ -206,6 +210,7 @@ impl WaitTracker {
                 };
                 self.log.reports.add_wait(client, start, at_us);
                 client.on_response(request.kind, at_us);
+                connection.replaced_us = None;
             }
         }
     }
@@ -242,6 +247,9 @@ impl WaitTracker {
             return self.absent.add_waiting(waiting, &mut self.log);
         }
 
+        if waiting.client.session == 0 && connection.app_socket.is_some() {
+            self.mark_silent_client_replaced(&waiting.client.owner, at_us);
+        }
         if waiting.client.session != granted {
             self.record_replacement(&waiting, at_us);
         }
@@ -357,7 +365,10 @@ impl WaitTracker {
             Phase::Handshake(handshake) => self.on_handshake_failed(&connection, handshake, at_us),
             Phase::Serving(client) => {
                 let waiting = WaitingClient::new(client, start, at_us);
-                self.absent.add_waiting(waiting, &mut self.log);
+                match connection.replaced_us {
+                    Some(granted_us) => self.continue_late(&waiting, granted_us),
+                    None => self.absent.add_waiting(waiting, &mut self.log),
+                }
             }
         }
     }
