@@ -152,7 +152,7 @@ impl NodeDisk {
     /// Handles a write with `RWF_DSYNC` or `RWF_SYNC`. The kernel performs both the write and the
     /// flush.
     fn handle_dsync_write(&self, listener: &OwnedFd, pending: PendingSyscall, write: WriteCall) {
-        let Ok(fails) = self.delay_fsync_and_decide_failure(listener) else {
+        let Ok(fails) = self.delay_fsync_and_decide_failure(listener, Instant::now()) else {
             return;
         };
         if fails {
@@ -228,13 +228,15 @@ impl NodeDisk {
         listener: &OwnedFd,
         pending: PendingSyscall,
     ) -> io::Result<Result<(), i32>> {
+        // The capture counts toward the delay, because its time depends on the server's log format.
+        let begin = Instant::now();
         let target = self.fsync_target(pending)?;
         // If the call is no longer pending, its thread id may belong to another process.
         if !seccomp::is_pending(listener, pending) {
             return Err(io::ErrorKind::NotFound.into());
         }
 
-        let result = if self.delay_fsync_and_decide_failure(listener)? {
+        let result = if self.delay_fsync_and_decide_failure(listener, begin)? {
             Err(io::Error::from_raw_os_error(self.inject_error(Errno::EIO)))
         } else {
             match pending.call {
@@ -303,16 +305,19 @@ impl NodeDisk {
         Ok(FsyncTarget { file, captures })
     }
 
-    /// Applies the configured fsync delay, which ends early if the fault is healed. Returns true if
+    /// Applies the configured fsync delay from `begin` on. It ends early if the fault is healed. Returns true if
     /// this fsync must fail.
-    fn delay_fsync_and_decide_failure(&self, listener: &OwnedFd) -> io::Result<bool> {
+    fn delay_fsync_and_decide_failure(
+        &self,
+        listener: &OwnedFd,
+        begin: Instant,
+    ) -> io::Result<bool> {
         let fails = {
             let mut inner = self.inner();
             inner.fsync_count += 1;
             let faults = inner.faults;
             faults.fail_every > 0 && inner.fsync_count.is_multiple_of(faults.fail_every)
         };
-        let begin = Instant::now();
         loop {
             let remaining = self.inner().faults.slow.saturating_sub(begin.elapsed());
             if remaining.is_zero() {

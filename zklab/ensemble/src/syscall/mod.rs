@@ -16,7 +16,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::libc;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::poll::{PollFd, PollFlags, ppoll};
+use nix::sys::time::TimeSpec;
 use zkd_proto::log;
 
 use self::seccomp::PendingSyscall;
@@ -135,14 +136,8 @@ pub(crate) fn wait_for_intercepted_call(
     let deadline = max_wait.map(|timeout| Instant::now() + timeout);
     loop {
         let left = deadline.map(|until| until.saturating_duration_since(Instant::now()));
-        let timeout = left.map_or(PollTimeout::NONE, |left| {
-            // Round up, so that the wait is never shorter than requested.
-            PollTimeout::try_from(left.as_millis() + u128::from(!left.is_zero()))
-                .unwrap_or(PollTimeout::MAX)
-        });
-
         let mut fds = [PollFd::new(listener.as_fd(), events)];
-        match poll(&mut fds, timeout) {
+        match ppoll(&mut fds, left.map(TimeSpec::from), None) {
             Ok(0) => return Ok(WaitOutcome::TimedOut),
             Ok(_) => {}
             Err(nix::errno::Errno::EINTR) => continue,
