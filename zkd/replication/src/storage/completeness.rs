@@ -27,7 +27,7 @@ pub(super) struct Assessment {
     pub defect: Option<IntegrityError>,
     /// The floor, unless it is missing or void.
     pub floor: Option<Floor>,
-    /// True if the floor is not a copy, and nobody else has served from the files since it was
+    /// True if the floor is not a copy, and no other server has used the files since it was
     /// written. Only then does the server's roster still hold.
     pub has_own_floor: bool,
     /// True if the history comes from a backup, and so may lack writes that this server has

@@ -248,7 +248,9 @@ mod tests {
 
     #[test]
     fn defaults_follow_the_tick() {
-        assert_eq!(parse("", ""), EffectiveConfig::of_default_lab(200));
+        let of_lab = parse("4lw.commands.whitelist=*", "");
+        assert_eq!(of_lab, EffectiveConfig::of_default_lab(200));
+        assert!(parse("", "").rejects_dump);
         assert_eq!(parse("", "").session_timeout_us(1), 400_000);
         assert_eq!(parse("", "").session_timeout_us(u64::MAX), 4_000_000);
     }

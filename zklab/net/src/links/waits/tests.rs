@@ -739,8 +739,10 @@ fn new_session_continues_its_client_even_if_the_owner_is_found_late() {
     tracker.grant(id, 10, 5100);
     tracker.set_owner(id, Some(Owner::of_user(PROCESS, "java")), 5_300_000);
 
+    // The handshake's own wait was reported before its owner was known.
     let reports = tracker.take_reports();
-    assert_eq!(rows(&reports), [(1, 100, 5100, false)]);
+    let expected = [(1, 100, 5100, false), (2, 5000, 5100, false)];
+    assert_eq!(rows(&reports), expected);
     assert_eq!(session_changes(&reports), ["lost 0x9 at 0"]);
     assert_eq!(tracker.open_waits(9000), []);
 }
