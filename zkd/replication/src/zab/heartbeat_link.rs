@@ -120,7 +120,7 @@ impl Heartbeat {
             // An older zkd omits the remaining fields.
             quorum_silence_ms: reader.long("quorum silence").map_or(0, i64::cast_unsigned),
             matches_digest: match reader.bool("digest flag") {
-                Ok(is_known) => Some(reader.bool("digest result")?).filter(|_| is_known),
+                Ok(is_known) => is_known.then_some(reader.bool("digest result")?),
                 Err(_) => None,
             },
             is_behind_quorum: reader.bool("heartbeat flag").unwrap_or(false),
