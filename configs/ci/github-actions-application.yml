@@ -10,7 +10,7 @@ permissions:
 env:
   # Customize: the repository of zkd and zklab, and the tag of a release.
   ZKD_REPOSITORY: https://github.com/OWNER/REPOSITORY
-  ZKD_TAG: v0.10.0
+  ZKD_TAG: v0.11.0
 
 jobs:
   tests:

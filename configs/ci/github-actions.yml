@@ -3,7 +3,7 @@ on: [push, pull_request]
 permissions: { contents: read }
 env:
   ZKD_REPOSITORY: https://github.com/OWNER/REPOSITORY # Customize: the repository of zkd and zklab.
-  ZKD_TAG: v0.10.0
+  ZKD_TAG: v0.11.0
 jobs:
   scenarios:
     runs-on: ubuntu-24.04

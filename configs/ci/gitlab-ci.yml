@@ -4,7 +4,7 @@ zookeeper-faults:
   timeout: 1h
   variables:
     ZKD_REPOSITORY: https://github.com/OWNER/REPOSITORY # Customize: the repository of zkd and zklab.
-    ZKD_TAG: v0.10.0
+    ZKD_TAG: v0.11.0
     RUNNER_SCRIPT_TIMEOUT: 55m # A job that reaches its own timeout uploads no artifacts.
   cache: { key: zkd-$ZKD_TAG-trixie, paths: [.zkd], when: always }
   script:

@@ -193,7 +193,7 @@ spec:
                   matchLabels: {app: "zkd"}
       containers:
         - name: zkd
-          image: "zkd:0.10.0"
+          image: "zkd:0.11.0"
           imagePullPolicy: IfNotPresent
           command: [zkd, serve, --kubernetes, "zkd"]
           ports:

@@ -19,7 +19,7 @@
     <dependency>
       <groupId>zklab</groupId>
       <artifactId>zklab-junit</artifactId>
-      <version>0.10.0</version>
+      <version>0.11.0</version>
       <scope>test</scope>
     </dependency>
   </dependencies>

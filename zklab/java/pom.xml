@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>zklab</groupId>
   <artifactId>zklab-junit</artifactId>
-  <version>0.10.0</version>
+  <version>0.11.0</version>
   <name>zklab for JUnit</name>
   <description>JUnit extension for a local ZooKeeper ensemble with fault injection</description>
   <licenses>

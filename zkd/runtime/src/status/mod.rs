@@ -34,7 +34,7 @@ pub const VERSION: &str = concat!("3.9.5-zkd-", env!("CARGO_PKG_VERSION"));
 
 /// The date of this version, in the format that the Go client's regular expression accepts. It is
 /// updated manually with the version, to keep builds reproducible.
-pub(crate) const BUILT_ON: &str = "01/08/2027 00:00 UTC";
+pub(crate) const BUILT_ON: &str = "01/10/2027 00:00 UTC";
 
 /// The parts of a [`Status`] that a command requires, in addition to [`Status::serving`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
