@@ -247,4 +247,4 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 10Gi}
-# Checksum of the chart and of this file: 27211772ed2a80ef
+# Checksum of the chart and of this file: 17ae3d2c0c995bd1
