@@ -45,12 +45,12 @@ impl Outage {
                  quorum port is open."
             ))],
             OutageCause::Electing => vec![
+                self.advise_to_ask_candidate(),
                 Some(
                     "If this lasts, read the server logs, and check that the quorum ports are open \
                      and that all servers have the same server lines."
                         .to_owned(),
                 ),
-                self.advise_to_ask_candidate(),
             ],
             OutageCause::NoQuorum => vec![
                 self.advise_mounts(),
@@ -89,11 +89,15 @@ impl Outage {
         selected.map(|(sid, _)| sid).collect()
     }
 
-    /// Only the candidate knows whether it waits, and an older one does not report that.
+    /// Only the candidate knows whether it waits. The others learn that from its next vote, which
+    /// they do not get while they are connected to it as learners.
     fn advise_to_ask_candidate(&self) -> Option<String> {
-        let (sid, summary) = self.candidate()?;
-        let step = format!("Run `zkd status` on server {sid}, which has the newest data.");
-        summary.is_inferred().then_some(step)
+        let (sid, _) = self.candidate()?;
+        (sid != self.my_id).then(|| {
+            format!(
+                "Server {sid} is the candidate. Run `zkd status` there to see what it waits for."
+            )
+        })
     }
 
     /// Any other remedy lets a server with newer data undo a restore, which can then be repeated.
