@@ -220,7 +220,11 @@ fn describe_unrestorable(plan: &Plan<'_>, options: &TargetArgs) -> Vec<String> {
     let znodes = &plan.wanted.znodes;
     let mut lines = Vec::new();
     if !plan.steps.is_empty() {
-        lines.push("the versions, zxids and times of the written znodes".to_owned());
+        lines.push(if options.advance_sequences {
+            "the versions, zxids and times of the written znodes".to_owned()
+        } else {
+            "the versions, zxids, times and sequence counters of the written znodes".to_owned()
+        });
     }
 
     let ephemeral_count = znodes.iter().filter(|znode| znode.is_ephemeral()).count();
