@@ -21,6 +21,8 @@ const RESTORE_ADVICE: &str = "To keep the restored data, restore the other serve
 const RESTORE_MISMATCH_ADVICE: &str = "If a quorum serves the wanted data, stop the other servers \
     and run `zkd data discard` on them. Otherwise stop all servers, and run `zkd restore --replace \
     --new-ensemble=NAME` on each, with the same backup and the same new NAME.";
+/// Servers with less data load it sooner, and could elect a leader without the chosen one.
+const START_OTHERS_ADVICE: &str = "Start the others only after it responds to `zkd status`.";
 /// An observer cannot lead, and so cannot give its data to emptied voters.
 const OBSERVER_ADVICE: &str = "Restart this observer once the voters have their data again. If it \
     has the only copy, run `zkd backup` here and restore the voters. To keep the quorum's data, \
@@ -176,7 +178,7 @@ impl Outage {
         } else {
             format!(
                 "{condition}, stop all servers, run `zkd data keep` on each that has data, and \
-                 start server {candidate} before the others. {loss}"
+                 start server {candidate}. {START_OTHERS_ADVICE} {loss}"
             )
         })
     }
@@ -216,8 +218,8 @@ impl Outage {
                  otherwise `zkd data discard`. Then start it."
             ),
             (_, limit) => format!(
-                "Run `zkd data keep` on the one with the latest transaction{}, and start it first. \
-                 Run `zkd data discard` on the rest of the stopped servers, and start them.",
+                "Run `zkd data keep` on the one with the latest transaction{}, and start it. \
+                 Run `zkd data discard` on the rest of the stopped servers. {START_OTHERS_ADVICE}",
                 limit.map_or_else(String::new, |zxid| format!(", if that is after {zxid}"))
             ),
         };
