@@ -5,7 +5,7 @@ use zkd::record::opcode::OpCode;
 use zkd::record::proto::PathVersionRequest;
 
 use crate::client::Client;
-use crate::harness::Node;
+use crate::harness::{Node, retry};
 
 const QUOTA_EXCEEDED: i32 = -125;
 
@@ -68,8 +68,7 @@ fn txn_log_rolls_at_size_limit() {
     assert_eq!(node.connect().get("/a").unwrap().1.version, 30);
 }
 
-/// Above the soft limit, creates fail until znodes are deleted. The process keeps the freed memory
-/// and reuses it.
+/// Above the soft limit, creates fail until znodes are deleted.
 #[test]
 fn memory_soft_limit_blocks_creates_until_deletes() {
     let mut node = Node::standalone("memorySoftLimitBytes=67108864");
@@ -97,5 +96,10 @@ fn memory_soft_limit_blocks_creates_until_deletes() {
         assert_eq!(response.err, 0);
     }
     node.await_log("accepting creates");
-    assert_eq!(client.create("/again", &data).err, 0);
+    // The process can cross the limit several times until it has returned the freed memory.
+    for number in 0..count / 4 {
+        let path = format!("/again-{number}");
+        let err = retry(|| Some(client.create(&path, &data).err).filter(|e| *e != QUOTA_EXCEEDED));
+        assert_eq!(err, 0);
+    }
 }

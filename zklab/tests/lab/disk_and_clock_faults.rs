@@ -47,13 +47,13 @@ fn server_exits_on_full_disk_and_recovers_after_heal() {
     let output = lab.expect(0, "disk any-follower --full");
     assert!(output.contains("full; fault id d1"), "{output}");
     let dead = output.split_whitespace().next().unwrap();
-    // The transaction log has 256 KiB allocated in advance, which a full disk still accepts.
+    lab.expect(0, "cli leader create /a x");
     let value = "x".repeat(100_000);
-    for path in ["/a", "/b", "/c"] {
-        lab.expect(0, &format!("cli leader create {path} {value}"));
-    }
     let deadline = Instant::now() + Duration::from_secs(120);
     loop {
+        // A full disk still accepts writes into the space that the log has allocated in advance,
+        // whose size is random.
+        lab.expect(0, &format!("cli leader set /a {value}"));
         let status = lab.expect(0, "status");
         // A slow server can also be missing from the quorum for a moment.
         if status.contains("quorum 2/3") && status.contains(&format!("{dead}    down")) {
