@@ -22,8 +22,8 @@ const RESTORE_MISMATCH_ADVICE: &str = "If a quorum serves the wanted data, stop 
     and run `zkd data discard` on them. Otherwise stop all servers, and run `zkd restore --replace \
     --new-ensemble=NAME` on each, with the same backup and the same new NAME.";
 /// Servers with less data load it sooner, and could elect a leader without the chosen one.
-const START_OTHERS_ADVICE: &str =
-    "Start the others only after the first server responds to `zkd status`, even with an error.";
+const START_OTHERS_ADVICE: &str = "Start the others only after the first server has loaded its \
+    data: `zkd status` there then prints a `data state` line.";
 /// An observer cannot lead, and so cannot give its data to emptied voters.
 const OBSERVER_ADVICE: &str = "Restart this observer once the voters have their data again. If it \
     has the only copy, run `zkd backup` here and restore the voters. To keep the quorum's data, \
