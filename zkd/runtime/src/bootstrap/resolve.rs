@@ -111,7 +111,8 @@ impl StoppedData {
         let lost: &str = match self.reason {
             _ if !is_kept && self.config.is_distributed() => {
                 "all data of this server. It will vote as an empty server, so start it only after \
-                 `zkd status` prints a `data state` line on the servers with the wanted data"
+                 `zkd status` on the servers with the wanted data succeeds or says `not currently \
+                 serving requests`"
             }
             _ if !is_kept => "all data of this server",
             _ if self.data.may_lack_earlier_txns && !self.data.findings.is_empty() => &format!(

@@ -391,7 +391,8 @@ fn load_my_id(
     let what = format!(
         "missing: an ensemble member needs its id in this file, one of {}; check that the right \
          volume is mounted. On a new disk, first start the servers that have data, and wait \
-         until `zkd status` prints a `data state` line on each. Then run `zkd init --myid`",
+         until `zkd status` on each succeeds or says `not currently serving requests`. Then run \
+         `zkd init --myid`",
         ids.join(", ")
     );
     let is_other_host = options.tolerates_missing_data_dir && !config.data_dir.exists();
